@@ -27,7 +27,7 @@ from appliance.ha.model.observation import (
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.slow_disk import wal_wait_s
-from appliance.ha.model.storage import AWAY_S, WRITE_PATIENCE_S, Room, successors
+from appliance.ha.model.storage import AWAY_S, WRITE_PATIENCE_S, Room, is_full, successors
 from appliance.ha.model.upgrade import UpgradeSeen
 from appliance.ha.slots.physical import needed_from
 from appliance.node.instance.desired_settings import Conditions
@@ -324,6 +324,7 @@ def conditions(state: ClusterState, seen: Observation, room: Room, *, confirms_l
         fetches_wal=needs_archive(seen),
         pledge=seen.notes.pledge,
         failed_start=seen.failed_start,
+        disk_is_full=is_full(seen.storage),
     )
 
 

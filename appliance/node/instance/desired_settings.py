@@ -52,6 +52,7 @@ class Conditions:
     fetches_wal: bool = False
     """Whether the standby takes missing WAL from the backup repository (R15)."""
     failed_start: FailedStart | None = None
+    disk_is_full: bool = False
     pledge: int = 0
     """The last primary election to which this member has pledged (R6)."""
 

@@ -32,14 +32,15 @@ class ModuleBlame:
         self._failed = deque[_Start](maxlen=_REMEMBERED)
         self._last: _Start | None = None
 
-    def before_start(self, inputs: object, failed: FailedStart | None) -> frozenset[str]:
+    def before_start(self, inputs: object, failed: FailedStart | None, *, disk_is_full: bool = False) -> frozenset[str]:
         """Return the modules to leave out. `inputs` is equal for starts that differ in nothing but their modules."""
         failures = 0 if failed is None else failed.in_a_row
         if failures <= 1:
             self._failed.clear()
         if failed is not None and self._last is not None and failures == self._last.failures_before + 1:
             without_numbers = re.sub(r"\d+", "", failed.error)  # such as process IDs
-            if not _CAUSED_BY_THE_HOST.search(failed.error):
+            could_not_log = disk_is_full and not failed.error
+            if not could_not_log and not _CAUSED_BY_THE_HOST.search(failed.error):
                 self._failed.append(replace(self._last, error=without_numbers))
         omitted = _next_omission([start for start in self._failed if start.inputs == inputs])
         self._last = _Start(inputs, omitted, failures)

@@ -155,7 +155,7 @@ class Server:
         binaries, failed = self._installation.binaries, self._desired.conditions.failed_start
         argv = server_argv(binaries, self._data_dir, settings, floor)
         inputs = (argv, settings.parameters, settings.hba, self._installation.configuration.last_good.start_digest)
-        omitted = self._blame.before_start(inputs, failed)
+        omitted = self._blame.before_start(inputs, failed, disk_is_full=self._desired.conditions.disk_is_full)
         for module in (self._session_module, self._commit_wait):  # the commit wait must end up first in LD_PRELOAD
             env = module.environment(env, binaries, failed if module.name in omitted else None)
         self._guard.start_postgres(

@@ -69,6 +69,14 @@ def test_a_broken_module_is_left_out_also_after_another_cause_has_ended(tmp_path
     assert SESSIONS in start_until_running(tmp_path, GOOD, broken={SESSIONS}, outage=outage)[1]
 
 
+@pytest.mark.parametrize(("disk_is_full", "omitted"), [(True, set()), (False, {SESSIONS})])
+def test_starts_that_log_nothing_count_against_a_module_unless_the_disk_is_full(disk_is_full, omitted):
+    blame = ModuleBlame()
+    blame.before_start("same", None, disk_is_full=disk_is_full)
+    blame.before_start("same", FailedStart(0.0, 1, ""), disk_is_full=disk_is_full)
+    assert blame.before_start("same", FailedStart(0.0, 2, "")) == omitted
+
+
 def test_a_broken_module_is_left_out_after_starts_that_failed_because_of_the_host():
     blame, errors = ModuleBlame(), [*HOST_CAUSES, "terminated by signal 11", "terminated by signal 11"]
     failures = [None, *(FailedStart(0.0, number, error) for number, error in enumerate(errors, 1))]
