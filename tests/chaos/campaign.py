@@ -381,7 +381,7 @@ class Campaign:
         if not self.tally.sessions.unnamed:
             yield "no unnamed statement was ever checked"
         for node in field.cluster:
-            for log in node.directory.glob("postgres.log*"):
+            for log in (*node.directory.glob("postgres.log*"), *node.directory.glob(f"{BEFORE}*/postgres.log")):
                 yield from check_server_log(node.name, log.read_text(errors="replace"))
 
     # What is kept

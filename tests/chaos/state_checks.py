@@ -5,6 +5,8 @@ from dataclasses import dataclass, field
 
 MISSING_OBJECT = frozenset({"42P01", "34000", "26000"})
 """SQLSTATEs for a table, a cursor and a prepared statement that does not exist"""
+LOST_UNNAMED = "the unnamed prepared statement does not outlive its transaction"
+"""The session module sends it instead of 26000."""
 LOST_PIN = "the pooler has separated a pinned client from its server connection"
 """The session module's last defence. Its client sees only a lost connection, as in any fault."""
 
@@ -69,7 +71,7 @@ def check_notifications(expected: Sequence[str], received: Sequence[str]) -> Ite
 
 def check_error(sqlstate: str | None, message: str) -> Iterator[str]:
     """Judge the error of a statement that names the client's own state. A fault can cause any other error."""
-    if sqlstate in MISSING_OBJECT:
+    if sqlstate in MISSING_OBJECT or LOST_UNNAMED in message:
         yield f"it lost its state on an open connection: {message}"
 
 

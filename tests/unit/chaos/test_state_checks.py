@@ -117,3 +117,8 @@ def test_a_lost_pin_in_a_servers_log_is_a_violation():
     assert f'errmsg("{state_checks.LOST_PIN}")' in source
     assert list(state_checks.check_server_log("n1", f"LOG:  checkpoint starting\nFATAL:  {state_checks.LOST_PIN}\n"))
     assert not list(state_checks.check_server_log("n1", "FATAL:  the database system is starting up\n"))
+
+
+def test_an_unnamed_statement_that_the_module_has_expired_is_a_violation():
+    assert state_checks.LOST_UNNAMED in (REPOSITORY / "appliance/features/sessions/module/unnamed.c").read_text()
+    assert list(check_error("0A000", f"{state_checks.LOST_UNNAMED} on a pooled connection"))
