@@ -2,7 +2,6 @@
 
 import os
 import re
-from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 
@@ -94,9 +93,14 @@ def silent_addresses(parameters: Parameters, asked: Sequence[Parameters], heard:
     def name_and_family(server: Parameters) -> tuple[str, bool]:
         return address(server), ":" in server.get("hostaddr", "")
 
-    names, families = set(map(address, heard)), Counter(map(name_and_family, asked))
+    def hides_a_host(server: Parameters) -> bool:
+        if address(server) in names:
+            return name_and_family(server) in families
+        return list(map(name_and_family, asked)).count(name_and_family(server)) > 1
+
+    names, families = set(map(address, heard)), set(map(name_and_family, heard))
     silent = [each for each in listed_addresses(parameters) if each not in names]
-    hidden = [each for each in asked if each not in heard and families[name_and_family(each)] > 1]
+    hidden = [each for each in asked if each not in heard and hides_a_host(each)]
     return silent + [address({**each, "host": ""}) for each in hidden]
 
 

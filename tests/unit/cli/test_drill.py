@@ -83,6 +83,12 @@ def test_a_name_that_answers_in_one_address_family_is_not_silent():
     assert set(target.silent_addresses(parameters, asked, [])) == {"db"}
 
 
+def test_a_name_that_answers_on_ipv4_may_have_several_ipv6_addresses():
+    parameters = target.parse("host=db,db,db hostaddr=::1,::2,127.0.0.1")
+    asked = target.each_server(parameters)
+    assert target.silent_addresses(parameters, asked, asked[2:]) == []
+
+
 def test_each_address_of_a_silent_name_counts_as_a_host():
     parameters = target.parse("host=db,db hostaddr=127.0.0.1,127.0.0.2")
     asked = target.each_server(parameters)
