@@ -32,12 +32,12 @@ class Holder(Tenant):
     An operation that fails leaves the state in place, so the checks go on until the connection ends.
     """
 
-    def __init__(self, role, directory, *, settings, tally, states, pooled, counts):
+    def __init__(self, role, directory, *, settings, tally, states, pooled, counts, longer_by=0):
         super().__init__(role, directory, settings=settings, tally=tally)
         self._states = states
         self._pooled = pooled
         self._counts = counts
-        self._lengths = itertools.cycle(HELD_FOR)
+        self._lengths = itertools.cycle((HELD_FOR[0], *(each + longer_by for each in HELD_FOR[1:])))
         self._id = 0
         """in the names and contents of the state"""
         self._left = 0
@@ -114,6 +114,7 @@ def holders(router: Router, tables: Tables, lists: Lists, tally: SessionTally) -
             states=states,
             pooled=port != "sessions",
             counts=tally.holders.setdefault(name, HolderTally()),
+            longer_by=number * (FREE_FOR + 1),  # in step, all would be without state at the same time
         )
         roles.append(Role(name, router.dsn(port), requests[port], PAUSE_S, router.enter, client=client))
     return roles
