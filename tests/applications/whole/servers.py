@@ -31,7 +31,7 @@ class Gitea(Application):
     STORED = "SELECT name, content FROM issue"
     PINS = ("unnamed_statement",)
     QUERIES_AFTER_COMMIT = True  # it reads the new issue
-    ISSUES = f"/api/v1/repos/{USER}/work/issues"
+    ISSUES = f"/api/v1/repos/{USER}/tracker/issues"
 
     def migrate(self):
         # Gitea refuses to run as root, and another user may have no access to the cache.
@@ -58,7 +58,7 @@ class Gitea(Application):
         self.headers = BASIC
         token = self.request(f"/api/v1/users/{USER}/tokens", {"name": "test", "scopes": ["all"]})
         self.headers = {"Authorization": f"token {token['sha1']}"}
-        self.request("/api/v1/user/repos", {"name": "work"})
+        self.request("/api/v1/user/repos", {"name": "tracker"})
 
     def store(self, key, text):
         issue = self.request(self.ISSUES, {"title": key, "body": text})
