@@ -8,7 +8,7 @@ MISSING_OBJECT = frozenset({"42P01", "34000", "26000"})
 LOST_UNNAMED = "the unnamed prepared statement does not outlive its transaction"
 """The session module sends it instead of 26000."""
 LOST_PIN = "the pooler has separated a pinned client from its server connection"
-"""The session module's last defence. Its client sees only a lost connection, as in any fault."""
+"""The session module then ends the connection. Its client sees only a lost connection, as in any fault."""
 
 
 @dataclass(frozen=True, slots=True)
