@@ -27,8 +27,8 @@ def test_the_lost_rows_are_kept_until_an_operator_drops_them():
             cluster.wait_until(lambda: cluster["n4"].sql("SELECT 1 FROM ledger"), 10, "the west zone has the table")
             cluster.cut("east", "west")
             ledger.wait_for_writes(10, more=50)
-            cluster.lose("east")
             lost_s = time.monotonic()
+            cluster.lose("east")
             first = ledger.wait_for_writes(AFTER_S + 30, cluster.zone("west"))
             assert first.acked_s - lost_s > AFTER_S - 1
             audit = ledger.audit(cluster[first.node])
