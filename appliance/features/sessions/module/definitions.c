@@ -6,6 +6,8 @@
 #include "access/transam.h"
 #include "catalog/pg_attribute.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_namespace.h"
+#include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "common/hashfn.h"
 #include "nodes/nodeFuncs.h"
@@ -36,12 +38,22 @@ full_transaction_id(TransactionId past)
 }
 
 static void
-note_row(HeapTuple row, Definition *newest)
+note_row(HeapTuple row, const char *name, Definition *newest)
 {
 	/* A frozen row keeps this ID. After a wraparound, it can only seem too new. */
 	uint64		written_at = full_transaction_id(HeapTupleHeaderGetRawXmin(row->t_data));
 
-	newest->written_at = Max(newest->written_at, written_at);
+	newest->written_at = Max(newest->written_at, history_original_time(name, written_at));
+}
+
+static const char *
+name_in(int cache, HeapTuple row)
+{
+	if (cache == TYPEOID)
+		return NameStr(((Form_pg_type) GETSTRUCT(row))->typname);
+	if (cache == PROCOID)
+		return NameStr(((Form_pg_proc) GETSTRUCT(row))->proname);
+	return NameStr(((Form_pg_namespace) GETSTRUCT(row))->nspname);
 }
 
 static void
@@ -51,7 +63,7 @@ note_object(int cache, Oid object, Definition *newest)
 
 	if (!HeapTupleIsValid(row))
 		return;
-	note_row(row, newest);
+	note_row(row, name_in(cache, row), newest);
 	ReleaseSysCache(row);
 }
 
@@ -66,9 +78,11 @@ static void
 note_relation(Oid relation, const Bitmapset *columns, Definition *newest)
 {
 	HeapTuple	row;
+	const char *name;
 
 	if (relation < FirstNormalObjectId)
 		return;
+	name = get_rel_name(relation);
 	newest->is_temporary |= get_rel_persistence(relation) == RELPERSISTENCE_TEMP;
 	note_object(TYPEOID, get_rel_type_id(relation), newest);
 	note_object(NAMESPACEOID, get_rel_namespace(relation), newest);
@@ -77,7 +91,7 @@ note_relation(Oid relation, const Bitmapset *columns, Definition *newest)
 		bool		is_used = has_column(columns, number) || has_column(columns, InvalidAttrNumber);
 
 		if (is_used || ((Form_pg_attribute) GETSTRUCT(row))->attisdropped)
-			note_row(row, newest);
+			note_row(row, name, newest);
 		ReleaseSysCache(row);
 	}
 }

@@ -7,12 +7,13 @@
  * others. The server that has sent all its shapes knows which have changed since. Another server has only the catalog's
  * times, so the client also carries the shapes whose definitions are newer than its stamp.
  *
- * All times are full transaction IDs, which keep their meaning on another member.
+ * All times are full transaction IDs, which keep their meaning on another member. history.c has the exceptions.
  */
 #include "sessions.h"
 
 #include "catalog/namespace.h"
 #include "common/hashfn.h"
+#include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
@@ -28,13 +29,32 @@
 #define UNSTABLE_CHANGES 4
 #define UNSTABLE_MS 600000
 
+/* Return a hash of the schemas' names. A major upgrade changes their OIDs. */
 static uint32
 current_search_path(void)
 {
+	static uint64 last_oids;
+	static uint32 names;
 	Oid			schemas[MOST_SCHEMAS];
 	int			count = fetch_search_path_array(schemas, MOST_SCHEMAS);
+	uint64		oids;
 
-	return hash_bytes((const unsigned char *) schemas, Min(count, MOST_SCHEMAS) * sizeof(Oid)) | 1;
+	count = Min(count, MOST_SCHEMAS);
+	oids = hash_bytes_extended((const unsigned char *) schemas, count * sizeof(Oid), cache_drops);
+	if (oids != last_oids)
+	{
+		uint32		hash = 0;
+
+		for (int i = 0; i < count; i++)
+		{
+			const char *name = get_namespace_name(schemas[i]);
+
+			hash = hash_combine(hash, name ? hash_bytes((const unsigned char *) name, strlen(name)) : 0);
+		}
+		names = hash | 1;
+		last_oids = oids;
+	}
+	return names;
 }
 
 static Knowledge
@@ -205,13 +225,17 @@ take_stamp(uint64 change, uint64 retyped_number, uint32 search_path)
 	if (is_outdated)
 	{
 		uint64		oldest_open = full_transaction_id(RecentXmin);
+		WalPoint	present = history_present();
+
+		raise_to(&shared->stamp_timeline, present.timeline);
+		raise_to(&shared->stamp_lsn, present.lsn);
 
 		/* Clients that arrive together must get one stamp, or each would need handovers. */
 		if (__atomic_compare_exchange_n(&shared->stamp_since, &since, oldest_open, false, __ATOMIC_SEQ_CST, __ATOMIC_SEQ_CST) || since == 0)
 			since = oldest_open;
 	}
 	if (client_stamp.since == 0)
-		client_stamp = (Stamp) {since, shared->stamp_number, shared->server, search_path};
+		client_stamp = (Stamp) {since, shared->stamp_number, {shared->stamp_lsn, shared->stamp_timeline}, shared->server, search_path};
 	if (client_stamp.server != shared->server)
 		client_stamp.server = 0;
 }

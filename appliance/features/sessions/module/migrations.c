@@ -68,7 +68,10 @@ migrations_after_transaction(bool committed)
 		__atomic_add_fetch(&shared->schema_changes, 1, __ATOMIC_SEQ_CST);
 	}
 	if ((is_migration || has_altered_table) && committed)	/* an added column changes results too */
+	{
 		descriptions_renew_stamp();
+		history_note_migration();
+	}
 	has_altered_table = false;
 	is_migration = false;
 }

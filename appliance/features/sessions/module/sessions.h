@@ -97,16 +97,25 @@ typedef struct Shared
 	uint32		server;			/* differs between members, and between starts */
 	uint64		stamp_since;	/* for the next client that learns a shape; 0: take a new one */
 	uint64		stamp_number;
+	uint64		stamp_lsn;
+	uint64		stamp_timeline;
 	Tally		tallies[MOST_TALLIES];
 	ShapeSlot	shapes[SHAPE_SLOTS];
 	Holder		holders[MOST_BACKENDS];
 } Shared;
+
+typedef struct WalPoint
+{
+	uint64		lsn;
+	uint64		timeline;
+} WalPoint;
 
 /* When and where a client has learned the types of prepared statements. See descriptions.c. */
 typedef struct Stamp
 {
 	uint64		since;			/* the oldest open transaction before it learned any; 0: it knows none */
 	uint64		number;			/* the server raises it with each migration */
+	WalPoint	taken_at;		/* after the end of all older transactions */
 	uint32		server;			/* 0: several */
 	uint32		search_path;	/* 0: several */
 	int			includes_parameters;
@@ -198,6 +207,12 @@ extern void drain_explain(ErrorData *error);
 extern void functions_start(void);
 extern void functions_check_builtin(Oid function);
 extern void functions_check_block(DoStmt *block);
+
+/* history.c */
+extern uint64 history_original_time(const char *name, uint64 written_at);
+extern void history_note_migration(void);
+extern WalPoint history_present(void);
+extern bool history_includes(Stamp stamp);
 
 /* migrations.c */
 extern bool migrations_can_result_from(Node *statement);

@@ -49,12 +49,12 @@ class Rig:
         (directory := server.root / "r").mkdir()
         self.options = Options(str(directory), "127.0.0.1", free_ports(3)[0], "", 10, 30, program)
         self.endpoints = {}
-        self._start(with_module=True)
+        self.start(with_module=True)
         server.sql("CREATE ROLE app LOGIN PASSWORD 'secret'")
         address = f"127.0.0.1:{server.port}"
         self.route = Route(address, ca, self.verifiers(), connections=3, sessions=Sessions("refuse", has_module=True))
 
-    def _start(self, *, with_module, variables=()):
+    def start(self, *, with_module, variables=()):
         environment = dict(variables)
         for library in self._libraries[0 if with_module else 1 :]:
             environment = modules.preloaded(environment, library)
@@ -83,7 +83,7 @@ class Rig:
         """Replace every server process, as a switchover does."""
         self.follow(paused_until_s=time.monotonic() + 60)
         self.server.stop()
-        self._start(with_module=with_module, variables=variables)
+        self.start(with_module=with_module, variables=variables)
         has_module = with_module if tell_router else self.route.sessions.has_module
         self.follow(paused_until_s=0.0, sessions=Sessions(self.route.sessions.mode, has_module))
 

@@ -1,0 +1,134 @@
+"""A client's stamp keeps its meaning after a promotion, a restore and a major upgrade."""
+
+import shutil
+import struct
+import subprocess
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from appliance.features.upgrade.jobs import definition_times
+from appliance.features.upgrade.jobs.server import Server
+from appliance.node.routing.sessions import Sessions
+from tests.harness.wire import BINARY, bind, describe_statement, execute, parse
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def schemas(rig):
+    rig.follow(sessions=Sessions("report", has_module=True), connections=1)
+    rig.administer("GRANT ALL ON SCHEMA public TO app; CREATE SCHEMA a AUTHORIZATION app")
+
+
+def prepared(rig, text, **options):
+    client = rig.wire(**options)
+    client.ask(parse(text, "s"), describe_statement("s"))
+    return client
+
+
+def read(client):
+    answer = client.ask(bind(statement="s", results=BINARY), execute())
+    return answer.sqlstate or answer.rows[0][0]
+
+
+@contextmanager
+def stopped(rig, *, promote=False):
+    rig.follow(paused_until_s=time.monotonic() + 60)
+    rig.server.stop()
+    yield
+    if promote:
+        (rig.server.data_dir / "standby.signal").touch()
+    rig.start(with_module=True)
+    if promote:
+        rig.server.promote(rig.server.seen().timeline + 1)
+    rig.follow(paused_until_s=0.0)
+
+
+def test_a_client_keeps_its_statements_after_promotions(rig):
+    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
+    client = prepared(rig, "TABLE sums")
+    for _ in range(2):
+        with stopped(rig, promote=True):
+            pass
+        assert read(client) == struct.pack("!d", 42)
+
+
+def test_a_restore_that_undoes_a_migration_lets_no_client_misread_a_column(rig):
+    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
+    earlier, backup = prepared(rig, "TABLE sums"), rig.server.root / "backup"
+    with stopped(rig):
+        shutil.copytree(rig.server.data_dir, backup)
+    rig.administer("ALTER TABLE sums ALTER amount TYPE bigint")
+    later = prepared(rig, "TABLE sums")
+    assert read(later) == struct.pack("!q", 42)
+    with stopped(rig, promote=True):
+        shutil.rmtree(rig.server.data_dir)
+        backup.rename(rig.server.data_dir)
+    for _ in range(20):
+        rig.administer("SELECT pg_current_xact_id()")
+    assert [read(earlier), read(later)] == [struct.pack("!d", 42), "0A000"]
+
+
+def record(rig):
+    server = rig.server
+    definition_times.record(Server(server.root, server.port, server.binaries.major), server.data_dir)
+
+
+def upgrade(rig):
+    """Run pg_upgrade to the same version, which writes the catalog again like any other."""
+    server, tool = rig.server, rig.server.binaries.tool
+    old, new, bin_dir = server.data_dir, server.root / "new", server.binaries.directory
+    locale = server.value("SELECT datcollate FROM pg_database WHERE datname = 'template0'")
+    with stopped(rig):
+        initdb = [tool("initdb"), "-D", new, "-U", "postgres", "--data-checksums", "-E", "UTF8", "--no-sync"]
+        subprocess.run([*initdb, f"--locale={locale}"], check=True)
+        places = ("-b", bin_dir, "-B", bin_dir, "-d", old, "-D", new, "-U", "postgres", "-p", str(server.port))
+        subprocess.run([tool("pg_upgrade"), *places, "-P", str(server.port)], check=True, cwd=server.root)
+        definition_times.install(old, new, server.binaries)
+        shutil.copy(old / "postgresql.conf", new)
+        shutil.rmtree(old)
+        new.rename(old)
+
+
+@pytest.fixture
+def upgradable(rig):
+    rig.client().execute(
+        "CREATE TABLE a.sums AS SELECT 42::float8 AS amount; CREATE TABLE a.totals AS SELECT 42::float8 AS amount;"
+        " CREATE DOMAIN a.cash AS float8; CREATE FUNCTION a.answer() RETURNS a.cash LANGUAGE sql AS 'SELECT 42'"
+    )
+    return rig
+
+
+def test_a_major_upgrade_changes_no_statement_and_hides_no_migration(upgradable):
+    rig, texts = upgradable, ("SELECT answer()", "TABLE sums", "TABLE totals", "SELECT amount FROM totals")
+    function, table, before, after = (prepared(rig, text, options="-c search_path=a") for text in texts)
+    rig.administer("ALTER TABLE a.totals ALTER amount TYPE bigint")
+    rig.administer("CREATE TABLE a.unrelated (id int)")
+    record(rig)
+    upgrade(rig)
+    assert [read(each) for each in (function, table, before)] == [*[struct.pack("!d", 42)] * 2, "0A000"]
+    rig.administer("ALTER TABLE a.sums ALTER amount TYPE bigint")
+    with stopped(rig, promote=True):
+        pass
+    assert [read(each) for each in (function, table, after)] == [struct.pack("!d", 42), "0A000", "0A000"]
+
+
+def test_a_migration_during_a_major_upgrade_counts(upgradable):
+    rig = upgradable
+    client = prepared(rig, "TABLE a.sums")
+    record(rig)
+    rig.administer("ALTER TABLE a.sums ALTER amount TYPE bigint")
+    upgrade(rig)
+    assert read(client) == "0A000"
+
+
+@pytest.mark.parametrize("content", [b"", b"\xff" * 100])
+def test_a_damaged_record_of_an_upgrade_is_ignored(upgradable, content):
+    rig = upgradable
+    client = prepared(rig, "TABLE a.sums")
+    rig.administer("ALTER TABLE a.sums ALTER amount TYPE bigint")
+    with stopped(rig):
+        (rig.server.data_dir / definition_times.TIMES_FILE).write_bytes(content)
+    assert [read(client), read(prepared(rig, "TABLE a.sums"))] == ["0A000", struct.pack("!q", 42)]
