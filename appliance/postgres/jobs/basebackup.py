@@ -58,7 +58,7 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import stream
 from appliance.postgres.wal.timeline_history import read_history, tell_history
-from appliance.postgres.wal.wal_end import read_wal_end
+from appliance.postgres.wal.wal_end import read_diverged_end
 
 _ASK_LIMIT_S = 60.0
 _PREPARING = """
@@ -150,7 +150,7 @@ def _origin(spec: Clone, source: Source) -> str:
 def _claim(spec: Clone, record: LostRecord, data_dir: Path) -> None:
     """Mark the old directory as one to keep, also if the end of its WAL cannot be read."""
     with suppress(PostgresError, OSError, ValueError):
-        record = replace(record, end=read_wal_end(spec.binaries, data_dir))
+        record = replace(record, end=read_diverged_end(spec.binaries, data_dir))
     write_record(data_dir, record)
 
 

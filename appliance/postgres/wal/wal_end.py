@@ -94,6 +94,18 @@ def read_wal_end(binaries: Binaries, data_dir: Path) -> Position:
     return end
 
 
+def read_diverged_end(binaries: Binaries, data_dir: Path) -> Position:
+    """Like `read_wal_end`, also for a standby that has fetched the history of a timeline that it cannot follow."""
+    control, wal_dir = read_control(binaries, data_dir), data_dir / "pg_wal"
+    newest = max((int(path.name[:8], 16) for path in wal_dir.iterdir() if is_segment(path.name)), default=0)
+    if newest != control.timeline or (data_dir / "backup_label").exists():
+        return read_wal_end(binaries, data_dir)
+    end_lsn = verified_end(binaries, wal_dir, newest, control.checkpoint_lsn, control.wal_segment_bytes)
+    if end_lsn is None:
+        raise PostgresError(f"cannot read the last checkpoint on timeline {newest}")
+    return Position(newest, end_lsn)
+
+
 def verified_end(binaries: Binaries, wal_dir: Path, timeline: int, begin_lsn: int, segment_bytes: int) -> int | None:
     """Return the end of the last valid record on one timeline; None if none begins at or after `begin_lsn`."""
     limit_lsn = max(_page_ends(wal_dir, timeline, begin_lsn, segment_bytes), default=0)

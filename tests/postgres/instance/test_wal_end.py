@@ -5,12 +5,12 @@ from random import Random
 
 import pytest
 
-from appliance.cluster.lsn import parse_lsn
+from appliance.cluster.lsn import format_lsn, parse_lsn
 from appliance.cluster.progress import is_record_end
 from appliance.cluster.values import Position
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.wal.segments import segment_name
-from appliance.postgres.wal.wal_end import last_record_end, reaches, read_wal_end
+from appliance.postgres.wal.wal_end import last_record_end, reaches, read_diverged_end, read_wal_end
 
 SEGMENT_BYTES = 16 << 20
 PAGE_BYTES = 8192
@@ -113,3 +113,14 @@ def test_a_segment_that_is_being_replaced_from_the_archive_still_counts(primary)
     assert not reaches(wal_dir, end + SEGMENT_BYTES, SEGMENT_BYTES)
     fetched.unlink()
     assert not reaches(wal_dir, end, SEGMENT_BYTES)
+
+
+def test_the_end_of_diverged_wal_is_known_beside_the_history_of_the_new_timeline(primary):
+    fork = emit(primary, 10)
+    emit(primary, 5 * PAGE_BYTES)
+    primary.crash()
+    expected = read_wal_end(primary.binaries, primary.data_dir)
+    (primary.data_dir / "pg_wal/00000002.history").write_text(f"1\t{format_lsn(fork)}\tno recovery target specified\n")
+    with pytest.raises(PostgresError, match="cannot tell where recovery would end"):
+        read_wal_end(primary.binaries, primary.data_dir)
+    assert read_diverged_end(primary.binaries, primary.data_dir) == expected
