@@ -21,7 +21,7 @@
 #define ALL_PIECES (PIECES + 1)	/* the same number as in node/routing/sessions.py */
 #define NEW_CLIENT 'x'			/* not in ALPHABET */
 #define STAMP_MARK ",s"
-#define STAMP_FORMAT STAMP_MARK "%llx.%llx.%llx.%llx.%x.%x.%d"
+#define STAMP_FORMAT STAMP_MARK "%llx.%llx.%llx.%x.%x.%x.%x.%d"
 #define STAMP_BYTES (offsetof(Stamp, includes_parameters) + sizeof(int))	/* without the padding */
 #define PIN_MARK ",p"
 
@@ -314,14 +314,14 @@ read_stamp(void)
 	unsigned long long since = 0;
 	unsigned long long number = 0;
 	unsigned long long lsn = 0;
-	unsigned long long timeline = 0;
 	Stamp		stamp = {0};
 
 	if (text != NULL)
-		sscanf(text, STAMP_FORMAT, &since, &number, &lsn, &timeline, &stamp.server, &stamp.search_path, &stamp.includes_parameters);
+		sscanf(text, STAMP_FORMAT, &since, &number, &lsn, &stamp.taken_at.timeline, &stamp.taken_at.system,
+			   &stamp.server, &stamp.search_path, &stamp.includes_parameters);
 	stamp.since = since;
 	stamp.number = number;
-	stamp.taken_at = (WalPoint) {lsn, timeline};
+	stamp.taken_at.lsn = lsn;
 
 	/* A stamp from another history says nothing about this one, so every statement may have changed since. */
 	if (since != 0 && stamp.server != shared->server && !history_includes(stamp))
@@ -413,7 +413,7 @@ current_pieces(Piece *pieces)
 	used = state_encode(&committed.carried, pieces);
 	if (client_stamp.since != 0)
 		stamp = psprintf(STAMP_FORMAT, (unsigned long long) client_stamp.since, (unsigned long long) client_stamp.number,
-						 (unsigned long long) client_stamp.taken_at.lsn, (unsigned long long) client_stamp.taken_at.timeline,
+						 (unsigned long long) client_stamp.taken_at.lsn, client_stamp.taken_at.timeline, client_stamp.taken_at.system,
 						 client_stamp.server, client_stamp.search_path, client_stamp.includes_parameters);
 	if (is_pinned)
 		pin = psprintf(PIN_MARK "%d.%lld", MyProcPid, (long long) MyStartTimestamp);

@@ -6,7 +6,6 @@
 #include "access/transam.h"
 #include "catalog/pg_attribute.h"
 #include "catalog/pg_class.h"
-#include "catalog/pg_namespace.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "common/hashfn.h"
@@ -38,33 +37,38 @@ full_transaction_id(TransactionId past)
 }
 
 static void
-note_row(HeapTuple row, const char *name, Definition *newest)
+note_row(HeapTuple row, Oid schema, const char *name, int column, Definition *newest)
 {
 	/* A frozen row keeps this ID. After a wraparound, it can only seem too new. */
-	uint64		written_at = full_transaction_id(HeapTupleHeaderGetRawXmin(row->t_data));
+	uint64		written_at = history_original_time(schema, name, column, full_transaction_id(HeapTupleHeaderGetRawXmin(row->t_data)));
 
-	newest->written_at = Max(newest->written_at, history_original_time(name, written_at));
+	newest->written_at = Max(newest->written_at, written_at);
 }
 
-static const char *
-name_in(int cache, HeapTuple row)
-{
-	if (cache == TYPEOID)
-		return NameStr(((Form_pg_type) GETSTRUCT(row))->typname);
-	if (cache == PROCOID)
-		return NameStr(((Form_pg_proc) GETSTRUCT(row))->proname);
-	return NameStr(((Form_pg_namespace) GETSTRUCT(row))->nspname);
-}
-
+/* A type or function also depends on its schema, which can be renamed. */
 static void
 note_object(int cache, Oid object, Definition *newest)
 {
 	HeapTuple	row = object >= FirstNormalObjectId ? SearchSysCache1(cache, ObjectIdGetDatum(object)) : NULL;
+	Oid			schema = object;
+	const char *name = NULL;
 
 	if (!HeapTupleIsValid(row))
 		return;
-	note_row(row, name_in(cache, row), newest);
+	if (cache == TYPEOID)
+	{
+		schema = ((Form_pg_type) GETSTRUCT(row))->typnamespace;
+		name = NameStr(((Form_pg_type) GETSTRUCT(row))->typname);
+	}
+	else if (cache == PROCOID)
+	{
+		schema = ((Form_pg_proc) GETSTRUCT(row))->pronamespace;
+		name = NameStr(((Form_pg_proc) GETSTRUCT(row))->proname);
+	}
+	note_row(row, schema, name, 0, newest);
 	ReleaseSysCache(row);
+	if (cache != NAMESPACEOID)
+		note_object(NAMESPACEOID, schema, newest);
 }
 
 static bool
@@ -78,20 +82,22 @@ static void
 note_relation(Oid relation, const Bitmapset *columns, Definition *newest)
 {
 	HeapTuple	row;
+	Oid			schema;
 	const char *name;
 
 	if (relation < FirstNormalObjectId)
 		return;
+	schema = get_rel_namespace(relation);
 	name = get_rel_name(relation);
 	newest->is_temporary |= get_rel_persistence(relation) == RELPERSISTENCE_TEMP;
 	note_object(TYPEOID, get_rel_type_id(relation), newest);
-	note_object(NAMESPACEOID, get_rel_namespace(relation), newest);
+	note_object(NAMESPACEOID, schema, newest);
 	for (AttrNumber number = 1; (row = SearchSysCache2(ATTNUM, ObjectIdGetDatum(relation), Int16GetDatum(number))); number++)
 	{
 		bool		is_used = has_column(columns, number) || has_column(columns, InvalidAttrNumber);
 
 		if (is_used || ((Form_pg_attribute) GETSTRUCT(row))->attisdropped)
-			note_row(row, name, newest);
+			note_row(row, schema, name, number, newest);
 		ReleaseSysCache(row);
 	}
 }

@@ -11,6 +11,7 @@
  */
 #include "sessions.h"
 
+#include "access/xlog.h"
 #include "catalog/namespace.h"
 #include "common/hashfn.h"
 #include "utils/lsyscache.h"
@@ -46,11 +47,7 @@ current_search_path(void)
 		uint32		hash = 0;
 
 		for (int i = 0; i < count; i++)
-		{
-			const char *name = get_namespace_name(schemas[i]);
-
-			hash = hash_combine(hash, name ? hash_bytes((const unsigned char *) name, strlen(name)) : 0);
-		}
+			hash = hash_combine(hash, hash_of_name(get_namespace_name(schemas[i])));
 		names = hash | 1;
 		last_oids = oids;
 	}
@@ -211,6 +208,7 @@ void
 descriptions_renew_stamp(void)
 {
 	__atomic_add_fetch(&shared->stamp_number, 1, __ATOMIC_SEQ_CST);
+	raise_to(&shared->stamp_lsn, XactLastCommitEnd);	/* an asynchronous commit is not flushed yet */
 	shared->stamp_since = 0;
 }
 
@@ -235,7 +233,11 @@ take_stamp(uint64 change, uint64 retyped_number, uint32 search_path)
 			since = oldest_open;
 	}
 	if (client_stamp.since == 0)
-		client_stamp = (Stamp) {since, shared->stamp_number, {shared->stamp_lsn, shared->stamp_timeline}, shared->server, search_path};
+	{
+		WalPoint	point = {shared->stamp_lsn, shared->stamp_timeline, history_present().system};
+
+		client_stamp = (Stamp) {since, shared->stamp_number, point, shared->server, search_path};
+	}
 	if (client_stamp.server != shared->server)
 		client_stamp.server = 0;
 }
@@ -281,6 +283,10 @@ descriptions_record(uint64 key, Shape shape, Definition definition, bool is_kept
 		carry(key, as_text(shape), NEEDED_BYTES);
 	else if (is_kept && is_unknown_elsewhere(definition, search_path))
 		carry(key, as_text(shape), SPARE_BYTES);
+
+	/* The client has no room for a shape that a restore to a point after its stamp could undo. */
+	if (is_kept && definition.written_at >= client_stamp.since && carried_shape(key) == NULL)
+		client_stamp.taken_at = history_present();
 	if (search_path != client_stamp.search_path && carried_shape(key) == NULL)
 		client_stamp.search_path = 0;
 }

@@ -6,64 +6,75 @@
 #include "sessions.h"
 
 #include <fcntl.h>
-#include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
 #include "access/timeline.h"
 #include "access/xlog.h"
 #include "common/hashfn.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
 #if PG_VERSION_NUM >= 150000
 #include "access/xlogrecovery.h"
 #define insertion_timeline() GetWALInsertionTimeLine()
+#define flushed_lsn() GetFlushRecPtr(NULL)
 #else
 #define insertion_timeline() ThisTimeLineID
+#define flushed_lsn() GetFlushRecPtr()
 #endif
 
-/* upgrade/jobs/definition_times.py writes these files. */
+/*
+ * upgrade/jobs/definition_times.py writes these files. The second holds the first transaction after pg_upgrade, and then for
+ * each bucket of names the old version's newest catalog row, or 0.
+ */
 #define PENDING_TIMES_FILE "pgsql_tmp.appliance.definition_times"
 #define TIMES_FILE "pg_stat/appliance_definition_times"
-#define TIME_BUCKETS 65536
+#define TIME_BUCKETS (1 << 20)
 
-typedef struct DefinitionTimes
+/* Return a number of the record that the last major upgrade has left, or 0. */
+static uint64
+read_time(uint32 index)
 {
-	uint64		upgraded_at;	/* the first transaction after pg_upgrade */
-	uint64		by_name[TIME_BUCKETS];	/* the old version's newest catalog row; 0: it had no such name */
-} DefinitionTimes;
-
-/* Return NULL unless the last major upgrade has left its record in this data directory. */
-static const DefinitionTimes *
-times_before_upgrade(void)
-{
-	static bool has_looked;
-	static void *times = MAP_FAILED;
-	int			file = has_looked ? -1 : open(TIMES_FILE, O_RDONLY | O_CLOEXEC);
+	static bool is_opened;
+	static int	file = -1;
 	struct stat found;
+	uint64		time;
 
-	has_looked = true;
-	if (file >= 0)
-	{
-		if (fstat(file, &found) == 0 && found.st_size == sizeof(DefinitionTimes))
-			times = mmap(NULL, sizeof(DefinitionTimes), PROT_READ, MAP_PRIVATE, file, 0);
-		close(file);
-	}
-	return times == MAP_FAILED ? NULL : times;
+	if (!is_opened && stat(TIMES_FILE, &found) == 0 && found.st_size == (1 + TIME_BUCKETS) * sizeof(time))
+		file = open(TIMES_FILE, O_RDONLY | O_CLOEXEC);
+	is_opened = true;
+	return file >= 0 && pread(file, &time, sizeof(time), index * sizeof(time)) == sizeof(time) ? time : 0;
 }
 
-/* Return when a catalog row was written, leaving out pg_upgrade. A column has the name of its table here. */
-uint64
-history_original_time(const char *name, uint64 written_at)
+static uint64
+upgraded_at(void)
 {
-	const DefinitionTimes *times = times_before_upgrade();
+	static uint64 time;
+
+	if (time == 0)
+		time = read_time(0);
+	return time;
+}
+
+/* The same as hashname() in SQL. */
+uint32
+hash_of_name(const char *name)
+{
+	return name ? hash_bytes((const unsigned char *) name, strlen(name)) : 0;
+}
+
+/* Return when a catalog row was written, leaving out pg_upgrade. A column has its table's name, and a schema has none. */
+uint64
+history_original_time(Oid schema, const char *name, int column, uint64 written_at)
+{
 	uint32		hash;
 	uint64		original;
 
-	if (times == NULL || name == NULL || written_at >= times->upgraded_at)
+	if (written_at >= upgraded_at())
 		return written_at;
-	hash = hash_bytes((const unsigned char *) name, strlen(name));	/* the same as hashname() */
-	original = times->by_name[(hash + MyDatabaseId) % TIME_BUCKETS];
+	hash = MyDatabaseId + 31 * hash_of_name(get_namespace_name(schema)) + hash_of_name(name) + column;
+	original = read_time(1 + hash % TIME_BUCKETS);
 	return original != 0 ? original : written_at;
 }
 
@@ -74,16 +85,18 @@ history_note_migration(void)
 	unlink(PENDING_TIMES_FILE);
 }
 
+/* WAL that is not flushed may be missing after a failover that loses no commit. */
 WalPoint
 history_present(void)
 {
+	uint32		system = GetSystemIdentifier() ^ GetSystemIdentifier() >> 32;
 	TimeLineID	timeline;
 	XLogRecPtr	lsn;
 
 	if (!RecoveryInProgress())
-		return (WalPoint) {GetXLogInsertRecPtr(), insertion_timeline()};
+		return (WalPoint) {Max(flushed_lsn(), shared->stamp_lsn), insertion_timeline(), system};
 	lsn = GetXLogReplayRecPtr(&timeline);
-	return (WalPoint) {lsn, timeline};
+	return (WalPoint) {lsn, timeline, system};
 }
 
 static bool
@@ -115,12 +128,13 @@ is_before_fork(WalPoint point, TimeLineID present)
 bool
 history_includes(Stamp stamp)
 {
-	const DefinitionTimes *times = times_before_upgrade();
-	TimeLineID	present = history_present().timeline;
+	WalPoint	present = history_present();
 
 	if (stamp.since > next_transaction())
 		return false;
-	if (times != NULL && stamp.since < times->upgraded_at)	/* its timeline is one of the old version's */
-		return true;
-	return stamp.taken_at.timeline == present || is_before_fork(stamp.taken_at, present);
+	if (stamp.taken_at.system != present.system)
+		return stamp.since < upgraded_at();
+	if (stamp.taken_at.timeline == present.timeline)
+		return stamp.taken_at.lsn <= present.lsn;
+	return is_before_fork(stamp.taken_at, present.timeline);
 }

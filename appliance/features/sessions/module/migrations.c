@@ -13,6 +13,7 @@
 
 static bool is_migration;
 static bool has_altered_table;
+static bool has_defined_name;
 
 bool
 migrations_can_result_from(Node *statement)
@@ -43,12 +44,58 @@ migrations_note_object(ObjectAccessType access, Oid class, Oid object, int colum
 		is_migration |= !isTempNamespace(get_func_namespace(object));
 }
 
+static bool
+is_lasting(RangeVar *table)
+{
+	return table->relpersistence != RELPERSISTENCE_TEMP && (table->schemaname == NULL || strncmp(table->schemaname, "pg_temp", 7) != 0);
+}
+
+static bool
+finds_temporary_table(RangeVar *table)
+{
+	Oid			schema;
+	Oid			toast_schema;
+
+	GetTempNamespaceState(&schema, &toast_schema);
+	return table->schemaname == NULL && OidIsValid(schema) && OidIsValid(get_relname_relid(table->relname, schema));
+}
+
+/* Return whether this can give a name another meaning for other sessions. A new table or function can hide an older one. */
+static bool
+defines_name(Node *statement)
+{
+	switch (nodeTag(statement))
+	{
+		case T_CreateStmt:
+			return ((CreateStmt *) statement)->partbound == NULL && is_lasting(((CreateStmt *) statement)->relation);
+		case T_CreateTableAsStmt:
+			return is_lasting(((CreateTableAsStmt *) statement)->into->rel);
+		case T_ViewStmt:
+			return is_lasting(((ViewStmt *) statement)->view);
+		case T_AlterTableStmt:
+			return is_lasting(((AlterTableStmt *) statement)->relation) && !finds_temporary_table(((AlterTableStmt *) statement)->relation);
+		case T_AlterObjectSchemaStmt:
+		case T_CompositeTypeStmt:
+		case T_CreateDomainStmt:
+		case T_CreateEnumStmt:
+		case T_CreateForeignTableStmt:
+		case T_CreateFunctionStmt:
+		case T_CreateRangeStmt:
+		case T_DefineStmt:
+		case T_RenameStmt:
+			return true;
+		default:
+			return false;
+	}
+}
+
 /* A migration can replace a table by renaming another. */
 void
 migrations_note_statement(Node *statement)
 {
 	ObjectType	kind;
 
+	has_defined_name |= defines_name(statement);
 	has_altered_table |= IsA(statement, AlterTableStmt) || IsA(statement, ViewStmt);
 	if (IsA(statement, RenameStmt))
 		kind = ((RenameStmt *) statement)->renameType;
@@ -68,10 +115,10 @@ migrations_after_transaction(bool committed)
 		__atomic_add_fetch(&shared->schema_changes, 1, __ATOMIC_SEQ_CST);
 	}
 	if ((is_migration || has_altered_table) && committed)	/* an added column changes results too */
-	{
 		descriptions_renew_stamp();
+	if ((is_migration || has_defined_name) && committed)
 		history_note_migration();
-	}
+	has_defined_name = false;
 	has_altered_table = false;
 	is_migration = false;
 }

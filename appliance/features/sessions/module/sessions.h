@@ -107,7 +107,8 @@ typedef struct Shared
 typedef struct WalPoint
 {
 	uint64		lsn;
-	uint64		timeline;
+	uint32		timeline;
+	uint32		system;			/* a major upgrade changes it, and begins the timelines again */
 } WalPoint;
 
 /* When and where a client has learned the types of prepared statements. See descriptions.c. */
@@ -209,7 +210,8 @@ extern void functions_check_builtin(Oid function);
 extern void functions_check_block(DoStmt *block);
 
 /* history.c */
-extern uint64 history_original_time(const char *name, uint64 written_at);
+extern uint32 hash_of_name(const char *name);
+extern uint64 history_original_time(Oid schema, const char *name, int column, uint64 written_at);
 extern void history_note_migration(void);
 extern WalPoint history_present(void);
 extern bool history_includes(Stamp stamp);

@@ -6,49 +6,63 @@ that has prepared a statement. It reads the result in sessions/module/history.c.
 
 import re
 from array import array
+from collections.abc import Callable
 from pathlib import Path
 
 from appliance.features.upgrade.jobs.server import Server
 from appliance.ha.model.session_module import PINS_SINCE_REVISION
 from appliance.postgres.config.modules import SESSIONS_REVISION_PARAMETER
 from appliance.postgres.util.binaries import Binaries
+from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run
 
 PENDING_FILE = "pgsql_tmp.appliance.definition_times"
 """In the old data directory. Its server removes the file when a migration commits."""
 TIMES_FILE = "pg_stat/appliance_definition_times"
 """In the new one. The bundle and base backups include this directory."""
-_BUCKETS = 65536
+_BUCKETS = 1 << 20
 _XID_RANGE = 1 << 32
 _FIRST_NORMAL_XID = 3
 _LIMIT_S = 5.0
 _ROWS = """
-SELECT DISTINCT hashname(name)::int8 + (SELECT oid::int8 FROM pg_database WHERE datname = current_database()),
-  xmin::text, pg_snapshot_xmax(pg_current_snapshot())
+SELECT d.oid::int8 + 31 * hashname(nspname)::int8 + coalesce(hashname(name), 0) + attnum,
+  written::text, pg_snapshot_xmax(pg_current_snapshot())
 FROM (
-  SELECT typname AS name, xmin FROM pg_type WHERE oid >= 16384
-  UNION ALL SELECT proname, xmin FROM pg_proc WHERE oid >= 16384
-  UNION ALL SELECT nspname, xmin FROM pg_namespace WHERE oid >= 16384
-  UNION ALL SELECT relname, a.xmin FROM pg_attribute a JOIN pg_class c ON c.oid = attrelid
+  SELECT typnamespace AS schema, typname AS name, 0 AS attnum, xmin AS written FROM pg_type WHERE oid >= 16384
+  UNION ALL SELECT pronamespace, proname, 0, xmin FROM pg_proc WHERE oid >= 16384
+  UNION ALL SELECT oid, NULL, 0, xmin FROM pg_namespace WHERE oid >= 16384
+  UNION ALL SELECT relnamespace, relname, attnum, a.xmin FROM pg_attribute a JOIN pg_class c ON c.oid = attrelid
     WHERE c.oid >= 16384 AND attnum > 0 AND relkind NOT IN ('i', 'I', 't')
-) definitions
+) definitions JOIN pg_namespace n ON n.oid = schema JOIN pg_database d ON datname = current_database()
 """
+_EFFECT = "pooled drivers that keep a statement's types will be disconnected once"
 
 
-def record(server: Server, data_dir: Path) -> None:
-    """Read the times from the running old version, if its module can report a later migration."""
+def record(server: Server, data_dir: Path, note: Callable[[str], None]) -> None:
+    """Read the times from the running old version. A failure does not stop the upgrade."""
     pending = data_dir / PENDING_FILE
     pending.unlink(missing_ok=True)
+    try:
+        if _reports_migrations(server):
+            with pending.open("wb") as file:  # it must exist before the first snapshot
+                _read_times(server).tofile(file)
+    except (PostgresError, OSError) as error:
+        pending.unlink(missing_ok=True)
+        note(f"cannot record when tables have changed ({error}); {_EFFECT}")
+
+
+def _reports_migrations(server: Server) -> bool:
     (revision,) = server.column(f"SELECT current_setting('{SESSIONS_REVISION_PARAMETER}', true)")
-    if not revision.isdecimal() or int(revision) < PINS_SINCE_REVISION:
-        return
+    return revision.isdecimal() and int(revision) >= PINS_SINCE_REVISION
+
+
+def _read_times(server: Server) -> "array[int]":
     times = array("Q", [0]) * _BUCKETS
-    with pending.open("wb") as file:  # it must exist before the first snapshot
-        for database in server.databases():
-            for key, xid, next_xid in server.ask(_ROWS, database):
-                bucket = int(key) % _BUCKETS
-                times[bucket] = max(times[bucket], _with_epoch(int(xid), int(next_xid)))
-        times.tofile(file)
+    for database in server.databases():
+        for key, xid, next_xid in server.ask(_ROWS, database):
+            bucket = int(key) % _BUCKETS
+            times[bucket] = max(times[bucket], _with_epoch(int(xid), int(next_xid)))
+    return times
 
 
 def _with_epoch(xid: int, next_xid: int) -> int:
@@ -57,13 +71,17 @@ def _with_epoch(xid: int, next_xid: int) -> int:
     return next_xid - age if xid >= _FIRST_NORMAL_XID and age < next_xid else 1
 
 
-def install(old: Path, new: Path, binaries: Binaries) -> None:
-    """Call this after pg_upgrade. Without a complete record, the new version gets none."""
-    pending, times = old / PENDING_FILE, array("Q")
-    if not pending.exists() or pending.stat().st_size != _BUCKETS * times.itemsize:
+def install(old: Path, new: Path, binaries: Binaries, note: Callable[[str], None]) -> None:
+    """Call this after pg_upgrade. The module ignores an incomplete file."""
+    pending = old / PENDING_FILE
+    if not pending.exists():
         return
-    control = run([binaries.tool("pg_controldata"), "-D", str(new)], limit_s=_LIMIT_S)
-    if found := re.search(r"NextXID: +(\d+):(\d+)", control):
-        times.append(int(found[1]) * _XID_RANGE + int(found[2]))
-        (new / TIMES_FILE).write_bytes(times.tobytes() + pending.read_bytes())
+    try:
+        control = run([binaries.tool("pg_controldata"), "-D", str(new)], limit_s=_LIMIT_S)
+        if found := re.search(r"NextXID: +(\d+):(\d+)", control):
+            upgraded_at = array("Q", [int(found[1]) * _XID_RANGE + int(found[2])])
+            (new / TIMES_FILE).write_bytes(upgraded_at.tobytes() + pending.read_bytes())
+    except (PostgresError, OSError) as error:
+        (new / TIMES_FILE).unlink(missing_ok=True)
+        note(f"cannot pass on when tables have changed ({error}); {_EFFECT}")
     pending.unlink()

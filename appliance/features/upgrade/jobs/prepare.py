@@ -37,7 +37,7 @@ def prepare(spec: UpgradeSpec, progress: Progress) -> None:
         (work.root / OWNER_FILE).write_text(server.owner())
         (work.root / LOCK_SLOTS_FILE).write_text(str(needed_slots(server)))
         flush(spec.new, work.new)
-        definition_times.record(server, spec.data_dir)
+        definition_times.record(server, spec.data_dir, progress.note)
 
 
 def create_like(

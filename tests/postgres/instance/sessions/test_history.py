@@ -5,7 +5,9 @@ import struct
 import subprocess
 import time
 from contextlib import contextmanager
+from dataclasses import replace
 
+import psycopg
 import pytest
 
 from appliance.features.upgrade.jobs import definition_times
@@ -28,8 +30,8 @@ def prepared(rig, text, **options):
     return client
 
 
-def read(client):
-    answer = client.ask(bind(statement="s", results=BINARY), execute())
+def read(client, name="s"):
+    answer = client.ask(bind(statement=name, results=BINARY), execute())
     return answer.sqlstate or answer.rows[0][0]
 
 
@@ -44,6 +46,14 @@ def stopped(rig, *, promote=False):
     if promote:
         rig.server.promote(rig.server.seen().timeline + 1)
     rig.follow(paused_until_s=0.0)
+
+
+def go_back(rig, copy):
+    """Promote the copy, and use the discarded transaction IDs again."""
+    with stopped(rig, promote=True):
+        shutil.rmtree(rig.server.data_dir)
+        copy.rename(rig.server.data_dir)
+    rig.administer("DO $$BEGIN FOR i IN 1..500 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END$$")
 
 
 def test_a_client_keeps_its_statements_after_promotions(rig):
@@ -63,17 +73,64 @@ def test_a_restore_that_undoes_a_migration_lets_no_client_misread_a_column(rig):
     rig.administer("ALTER TABLE sums ALTER amount TYPE bigint")
     later = prepared(rig, "TABLE sums")
     assert read(later) == struct.pack("!q", 42)
-    with stopped(rig, promote=True):
-        shutil.rmtree(rig.server.data_dir)
-        backup.rename(rig.server.data_dir)
-    for _ in range(20):
-        rig.administer("SELECT pg_current_xact_id()")
+    go_back(rig, backup)
     assert [read(earlier), read(later)] == [struct.pack("!d", 42), "0A000"]
+
+
+def test_a_restore_counts_for_a_client_with_more_statements_than_it_can_carry(rig):
+    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
+    client, backup = prepared(rig, "SELECT 1"), rig.server.root / "backup"
+    rig.administer("CHECKPOINT")
+    shutil.copytree(rig.server.data_dir, backup, ignore=shutil.ignore_patterns("postmaster.pid"))
+    rig.administer("ALTER TABLE sums ALTER amount TYPE bigint")
+    for number in range(100):
+        client.ask(parse(f"TABLE sums -- {number}", f"s{number}"), describe_statement(f"s{number}"))
+    assert read(client, "s99") == struct.pack("!q", 42)
+    go_back(rig, backup)
+    assert read(client, "s99") == "0A000"
+
+
+def test_a_failover_after_a_wal_switch_disconnects_no_client(rig):
+    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
+    rig.administer("SELECT pg_switch_wal()")
+    client = prepared(rig, "TABLE sums")
+    rig.server.crash()
+    with stopped(rig, promote=True):
+        pass
+    assert read(client) == struct.pack("!d", 42)
+
+
+def test_a_standby_that_lacks_a_migration_lets_no_client_misread_a_column(rig, copies):
+    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
+    primary, standby = rig.server, copies("pg2", certificate=rig.server.certificate)
+    with psycopg.connect(host=primary.root, port=primary.port, user="postgres") as migration:
+        migration.execute("SELECT pg_current_xact_id()")
+        rig.administer("CREATE TABLE later (id int)")
+        rig.administer("CHECKPOINT")
+        shutil.rmtree(standby.data_dir)
+        shutil.copytree(primary.data_dir, standby.data_dir, ignore=shutil.ignore_patterns("postmaster.pid"))
+        migration.execute("ALTER TABLE sums ALTER amount TYPE bigint")
+    client = prepared(rig, "TABLE sums")
+    rig.server, standby.settings = standby, replace(standby.settings, hba=primary.settings.hba)
+    (standby.data_dir / "standby.signal").touch()
+    rig.start(with_module=True)
+    rig.follow(server=f"127.0.0.1:{standby.port}")
+    assert read(client) == "0A000"
+
+
+def test_a_new_server_knows_that_a_schema_of_functions_was_replaced(rig):
+    for schema, kind in (("a", "float8"), ("b", "bigint")):
+        rig.administer(f"CREATE SCHEMA IF NOT EXISTS {schema} AUTHORIZATION app")
+        rig.administer(f"CREATE FUNCTION {schema}.answer() RETURNS {kind} LANGUAGE sql AS 'SELECT 42'")
+    client = prepared(rig, "SELECT answer()", options="-c search_path=a")
+    rig.administer("ALTER SCHEMA a RENAME TO old; ALTER SCHEMA b RENAME TO a")
+    rig.restart()
+    assert read(client) == "0A000"
 
 
 def record(rig):
     server = rig.server
-    definition_times.record(Server(server.root, server.port, server.binaries.major), server.data_dir)
+    definition_times.record(Server(server.root, server.port, server.binaries.major), server.data_dir, pytest.fail)
 
 
 def upgrade(rig):
@@ -86,7 +143,7 @@ def upgrade(rig):
         subprocess.run([*initdb, f"--locale={locale}"], check=True)
         places = ("-b", bin_dir, "-B", bin_dir, "-d", old, "-D", new, "-U", "postgres", "-p", str(server.port))
         subprocess.run([tool("pg_upgrade"), *places, "-P", str(server.port)], check=True, cwd=server.root)
-        definition_times.install(old, new, server.binaries)
+        definition_times.install(old, new, server.binaries, pytest.fail)
         shutil.copy(old / "postgresql.conf", new)
         shutil.rmtree(old)
         new.rename(old)
@@ -115,13 +172,55 @@ def test_a_major_upgrade_changes_no_statement_and_hides_no_migration(upgradable)
     assert [read(each) for each in (function, table, after)] == [struct.pack("!d", 42), "0A000", "0A000"]
 
 
-def test_a_migration_during_a_major_upgrade_counts(upgradable):
+def test_a_major_upgrade_keeps_tenants_and_columns_apart(upgradable):
     rig = upgradable
-    client = prepared(rig, "TABLE a.sums")
+    client = prepared(rig, "SELECT amount FROM a.sums")
+    rig.administer("ALTER TABLE a.sums ADD note text; CREATE SCHEMA b; CREATE TABLE b.sums (amount bigint)")
     record(rig)
-    rig.administer("ALTER TABLE a.sums ALTER amount TYPE bigint")
+    rig.administer("CREATE TEMP TABLE t (id serial); ALTER TABLE t ADD PRIMARY KEY (id); CREATE TEMP VIEW v AS TABLE t")
+    upgrade(rig)
+    assert read(client) == struct.pack("!d", 42)
+
+
+def test_a_migration_during_a_major_upgrade_counts(upgradable):
+    rig, pending = upgradable, upgradable.server.data_dir / definition_times.PENDING_FILE
+    client = prepared(rig, "TABLE a.sums")
+    for migration in (
+        "CREATE TABLE public.sums (amount bigint)",
+        "CREATE FUNCTION a.answer(int) RETURNS bigint LANGUAGE sql AS 'SELECT 42'",
+        "ALTER FUNCTION a.answer() RENAME TO old_answer",
+        "DROP TABLE a.totals",
+        "ALTER TABLE a.sums ALTER amount TYPE bigint",
+    ):
+        record(rig)
+        assert pending.exists()
+        rig.administer(migration)
+        assert not pending.exists(), migration
     upgrade(rig)
     assert read(client) == "0A000"
+
+
+def test_a_record_that_cannot_be_written_stops_no_upgrade(rig):
+    server, notes = rig.server, []
+    definition_times.record(Server(server.root, server.port, 0), server.root / "missing", notes.append)
+    assert [note.split(" (")[0] for note in notes] == ["cannot record when tables have changed"]
+
+
+def test_the_rollback_of_an_upgrade_lets_no_client_misread_a_column(upgradable):
+    rig, kept = upgradable, upgradable.server.root / "kept"
+    earlier = prepared(rig, "TABLE a.totals")
+    with stopped(rig):
+        shutil.copytree(rig.server.data_dir, kept)
+    record(rig)
+    upgrade(rig)
+    with stopped(rig, promote=True):
+        pass
+    rig.administer("ALTER TABLE a.sums ALTER amount TYPE bigint")
+    later = prepared(rig, "TABLE a.sums")
+    go_back(rig, kept)
+    for _ in range(8):
+        rig.administer("SELECT pg_logical_emit_message(true, 't', ''), pg_switch_wal()")
+    assert [read(earlier), read(later)] == [struct.pack("!d", 42), "0A000"]
 
 
 @pytest.mark.parametrize("content", [b"", b"\xff" * 100])
