@@ -51,6 +51,7 @@ static bool has_pending;
 
 static char defaults_checksum[11];
 static Stamp reported_stamp;
+static bool stamp_was_ahead;
 static bool is_pinned;
 
 static Piece reported[ALL_PIECES];
@@ -324,9 +325,17 @@ read_stamp(void)
 	stamp.taken_at.lsn = lsn;
 
 	/* A stamp from another history says nothing about this one, so every statement may have changed since. */
-	if (since != 0 && stamp.server != shared->server && !history_includes(stamp))
+	stamp_was_ahead = since != 0 && stamp.server != shared->server && !history_includes(stamp);
+	if (stamp_was_ahead && !history_may_reach(stamp))
 		stamp.since = 1;
 	client_stamp = stamp;
+}
+
+/* Return whether this server lacks WAL that preceded the client's stamp. A standby can catch up at any time. */
+bool
+carrier_stamp_is_ahead(void)
+{
+	return stamp_was_ahead && !history_includes(client_stamp);
 }
 
 static bool

@@ -6,6 +6,7 @@
 #include "access/transam.h"
 #include "catalog/pg_attribute.h"
 #include "catalog/pg_class.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "common/hashfn.h"
@@ -49,7 +50,8 @@ note_row(HeapTuple row, Oid schema, const char *name, int column, Definition *ne
 static void
 note_object(int cache, Oid object, Definition *newest)
 {
-	HeapTuple	row = object >= FirstNormalObjectId ? SearchSysCache1(cache, ObjectIdGetDatum(object)) : NULL;
+	bool		can_change = object >= FirstNormalObjectId || (cache == NAMESPACEOID && object == PG_PUBLIC_NAMESPACE);
+	HeapTuple	row = can_change ? SearchSysCache1(cache, ObjectIdGetDatum(object)) : NULL;
 	Oid			schema = object;
 	const char *name = NULL;
 

@@ -11,7 +11,6 @@
  */
 #include "sessions.h"
 
-#include "access/xlog.h"
 #include "catalog/namespace.h"
 #include "common/hashfn.h"
 #include "utils/lsyscache.h"
@@ -195,6 +194,8 @@ compare(uint64 key, Shape shape, Definition definition, uint32 search_path)
 		return SHAPE_SAME;
 	if (history->retyped_at >= client_stamp.since)
 		return SHAPE_RETYPED;
+	if (carrier_stamp_is_ahead())
+		return SHAPE_UNKNOWN;
 	if (client_stamp.server != shared->server || history->evicted_at >= client_stamp.since)
 	{
 		if (history->defined_at >= client_stamp.since || search_path != client_stamp.search_path)
@@ -208,7 +209,6 @@ void
 descriptions_renew_stamp(void)
 {
 	__atomic_add_fetch(&shared->stamp_number, 1, __ATOMIC_SEQ_CST);
-	raise_to(&shared->stamp_lsn, XactLastCommitEnd);	/* an asynchronous commit is not flushed yet */
 	shared->stamp_since = 0;
 }
 
@@ -223,7 +223,7 @@ take_stamp(uint64 change, uint64 retyped_number, uint32 search_path)
 	if (is_outdated)
 	{
 		uint64		oldest_open = full_transaction_id(RecentXmin);
-		WalPoint	present = history_present();
+		WalPoint	present = history_flush();
 
 		raise_to(&shared->stamp_timeline, present.timeline);
 		raise_to(&shared->stamp_lsn, present.lsn);
@@ -284,9 +284,11 @@ descriptions_record(uint64 key, Shape shape, Definition definition, bool is_kept
 	else if (is_kept && is_unknown_elsewhere(definition, search_path))
 		carry(key, as_text(shape), SPARE_BYTES);
 
-	/* The client has no room for a shape that a restore to a point after its stamp could undo. */
-	if (is_kept && definition.written_at >= client_stamp.since && carried_shape(key) == NULL)
-		client_stamp.taken_at = history_present();
+	/* If the client has no room for the shape, its stamp must not count on a server that may have another. */
+	if (is_kept && carrier_stamp_is_ahead() && carried_shape(key) == NULL)
+		client_stamp.since = 1;
+	else if (is_kept && definition.written_at >= client_stamp.since && carried_shape(key) == NULL)
+		client_stamp.taken_at = history_flush();
 	if (search_path != client_stamp.search_path && carried_shape(key) == NULL)
 		client_stamp.search_path = 0;
 }

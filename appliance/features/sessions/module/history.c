@@ -11,6 +11,7 @@
 
 #include "access/timeline.h"
 #include "access/xlog.h"
+#include "access/xlog_internal.h"
 #include "common/hashfn.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -85,7 +86,6 @@ history_note_migration(void)
 	unlink(PENDING_TIMES_FILE);
 }
 
-/* WAL that is not flushed may be missing after a failover that loses no commit. */
 WalPoint
 history_present(void)
 {
@@ -94,9 +94,27 @@ history_present(void)
 	XLogRecPtr	lsn;
 
 	if (!RecoveryInProgress())
-		return (WalPoint) {Max(flushed_lsn(), shared->stamp_lsn), insertion_timeline(), system};
+		return (WalPoint) {flushed_lsn(), insertion_timeline(), system};
 	lsn = GetXLogReplayRecPtr(&timeline);
 	return (WalPoint) {lsn, timeline, system};
+}
+
+/* Return a point after all transactions that have ended. A failover would use those of unflushed WAL again. */
+WalPoint
+history_flush(void)
+{
+	if (!RecoveryInProgress())
+	{
+		XLogRecPtr	end = GetXLogInsertRecPtr();
+
+		/* At the start of a page, that position is after a header that has not been written yet. */
+		if (XLogSegmentOffset(end, wal_segment_size) == SizeOfXLogLongPHD)
+			end -= SizeOfXLogLongPHD;
+		else if (end % XLOG_BLCKSZ == SizeOfXLogShortPHD)
+			end -= SizeOfXLogShortPHD;
+		XLogFlush(end);
+	}
+	return history_present();
 }
 
 static bool
@@ -137,4 +155,13 @@ history_includes(Stamp stamp)
 	if (stamp.taken_at.timeline == present.timeline)
 		return stamp.taken_at.lsn <= present.lsn;
 	return is_before_fork(stamp.taken_at, present.timeline);
+}
+
+/* Return whether this server is a standby that may only be behind the stamp. */
+bool
+history_may_reach(Stamp stamp)
+{
+	WalPoint	present = history_present();
+
+	return RecoveryInProgress() && stamp.taken_at.system == present.system && stamp.taken_at.timeline >= present.timeline;
 }

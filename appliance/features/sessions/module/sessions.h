@@ -167,6 +167,7 @@ extern void caches_release(void);
 
 /* carrier.c */
 extern Stamp client_stamp;
+extern bool carrier_stamp_is_ahead(void);
 extern void carrier_start(const char *startup_parameters);
 extern bool carrier_receive(PlannedStmt *plan, const char *text);
 extern void carrier_note_statement(void);
@@ -214,7 +215,9 @@ extern uint32 hash_of_name(const char *name);
 extern uint64 history_original_time(Oid schema, const char *name, int column, uint64 written_at);
 extern void history_note_migration(void);
 extern WalPoint history_present(void);
+extern WalPoint history_flush(void);
 extern bool history_includes(Stamp stamp);
+extern bool history_may_reach(Stamp stamp);
 
 /* migrations.c */
 extern bool migrations_can_result_from(Node *statement);

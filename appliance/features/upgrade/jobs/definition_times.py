@@ -30,7 +30,7 @@ SELECT d.oid::int8 + 31 * hashname(nspname)::int8 + coalesce(hashname(name), 0) 
 FROM (
   SELECT typnamespace AS schema, typname AS name, 0 AS attnum, xmin AS written FROM pg_type WHERE oid >= 16384
   UNION ALL SELECT pronamespace, proname, 0, xmin FROM pg_proc WHERE oid >= 16384
-  UNION ALL SELECT oid, NULL, 0, xmin FROM pg_namespace WHERE oid >= 16384
+  UNION ALL SELECT oid, NULL, 0, xmin FROM pg_namespace WHERE oid >= 16384 OR oid = 2200
   UNION ALL SELECT relnamespace, relname, attnum, a.xmin FROM pg_attribute a JOIN pg_class c ON c.oid = attrelid
     WHERE c.oid >= 16384 AND attnum > 0 AND relkind NOT IN ('i', 'I', 't')
 ) definitions JOIN pg_namespace n ON n.oid = schema JOIN pg_database d ON datname = current_database()
@@ -57,6 +57,8 @@ def _reports_migrations(server: Server) -> bool:
 
 
 def _read_times(server: Server) -> "array[int]":
+    if server.column("SELECT gid FROM pg_prepared_xacts"):
+        raise PostgresError("a prepared transaction could still commit a migration")
     times = array("Q", [0]) * _BUCKETS
     for database in server.databases():
         for key, xid, next_xid in server.ask(_ROWS, database):

@@ -16,6 +16,7 @@ from appliance.node.routing.sessions import Sessions
 from tests.harness.wire import BINARY, bind, describe_statement, execute, parse
 
 pytestmark = pytest.mark.slow
+USE_IDS = "DO $$BEGIN FOR i IN 1..500 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END$$"
 
 
 @pytest.fixture(autouse=True)
@@ -53,7 +54,7 @@ def go_back(rig, copy):
     with stopped(rig, promote=True):
         shutil.rmtree(rig.server.data_dir)
         copy.rename(rig.server.data_dir)
-    rig.administer("DO $$BEGIN FOR i IN 1..500 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END$$")
+    rig.administer(USE_IDS)
 
 
 def test_a_client_keeps_its_statements_after_promotions(rig):
@@ -100,7 +101,23 @@ def test_a_failover_after_a_wal_switch_disconnects_no_client(rig):
     assert read(client) == struct.pack("!d", 42)
 
 
-def test_a_standby_that_lacks_a_migration_lets_no_client_misread_a_column(rig, copies):
+def test_a_failover_that_uses_the_ids_of_rollbacks_again_hides_no_migration(rig):
+    rig.administer("ALTER SYSTEM SET wal_writer_delay = '10s'")
+    rig.restart()
+    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount; CREATE TABLE totals AS TABLE sums")
+    for _ in range(10):
+        rig.administer("BEGIN; SELECT pg_current_xact_id(); ROLLBACK")
+    unchanged, changed = prepared(rig, "TABLE totals"), prepared(rig, "TABLE sums")
+    rig.server.crash()
+    with stopped(rig, promote=True):
+        pass
+    assert read(unchanged) == struct.pack("!d", 42)
+    rig.administer("ALTER TABLE sums ALTER amount TYPE bigint")
+    rig.administer(USE_IDS)
+    assert read(changed) == "0A000"
+
+
+def test_a_standby_that_lacks_a_migration_lets_no_client_misread_a_column_and_can_catch_up(rig, copies):
     rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
     primary, standby = rig.server, copies("pg2", certificate=rig.server.certificate)
     with psycopg.connect(host=primary.root, port=primary.port, user="postgres") as migration:
@@ -110,11 +127,24 @@ def test_a_standby_that_lacks_a_migration_lets_no_client_misread_a_column(rig, c
         shutil.rmtree(standby.data_dir)
         shutil.copytree(primary.data_dir, standby.data_dir, ignore=shutil.ignore_patterns("postmaster.pid"))
         migration.execute("ALTER TABLE sums ALTER amount TYPE bigint")
-    client = prepared(rig, "TABLE sums")
+    early, late = prepared(rig, "TABLE sums"), prepared(rig, "TABLE sums")
     rig.server, standby.settings = standby, replace(standby.settings, hba=primary.settings.hba)
     (standby.data_dir / "standby.signal").touch()
     rig.start(with_module=True)
     rig.follow(server=f"127.0.0.1:{standby.port}")
+    assert (read(early), late.query("SELECT 1").values) == ("0A000", ["1"])
+    with stopped(rig):
+        shutil.copytree(primary.data_dir / "pg_wal", standby.data_dir / "pg_wal", dirs_exist_ok=True)
+    standby.until(lambda seen: seen.replay_waits)
+    assert read(late) == struct.pack("!q", 42)
+
+
+def test_a_new_server_knows_that_the_public_schema_is_back(rig):
+    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS x; CREATE TABLE a.sums AS SELECT 42::bigint AS x")
+    rig.administer("ALTER SCHEMA public RENAME TO old; ALTER SCHEMA a RENAME TO public")
+    client = prepared(rig, "TABLE sums")
+    rig.administer("ALTER SCHEMA public RENAME TO a; ALTER SCHEMA old RENAME TO public")
+    rig.restart()
     assert read(client) == "0A000"
 
 
@@ -204,6 +234,18 @@ def test_a_record_that_cannot_be_written_stops_no_upgrade(rig):
     server, notes = rig.server, []
     definition_times.record(Server(server.root, server.port, 0), server.root / "missing", notes.append)
     assert [note.split(" (")[0] for note in notes] == ["cannot record when tables have changed"]
+
+
+def test_a_prepared_migration_leaves_no_record(rig):
+    server, notes = rig.server, []
+    server.settings = replace(
+        server.settings, parameters={**server.settings.parameters, "max_prepared_transactions": "1"}
+    )
+    rig.restart()
+    rig.administer("BEGIN; CREATE TABLE sums (id int); PREPARE TRANSACTION 'migration'")
+    definition_times.record(Server(server.root, server.port, server.binaries.major), server.data_dir, notes.append)
+    assert "a prepared transaction" in notes[0]
+    assert not (server.data_dir / definition_times.PENDING_FILE).exists()
 
 
 def test_the_rollback_of_an_upgrade_lets_no_client_misread_a_column(upgradable):
