@@ -155,10 +155,14 @@ def _switch_over(node: Shutdown) -> None:
 
 def _prepares(node: Shutdown) -> bool:
     """Return whether the switchover waits for this server, or for a standby's replay, which the Raft leader limits."""
-    snapshot, operation = node.loop.snapshot, node.state.running_operation()
-    if snapshot is None or operation is None or operation.phase not in {Phase.REQUESTED, Phase.STOPPING}:
-        return False
-    return snapshot.seen.contact_s is not None and snapshot.seen.contact_s < LEAVE_LIMIT_S
+    operation = node.state.running_operation()
+    return operation is not None and operation.phase in {Phase.REQUESTED, Phase.STOPPING} and _has_quorum(node)
+
+
+def _has_quorum(node: Shutdown) -> bool:
+    """This stays true while Raft leadership changes hands."""
+    contact_s = node.loop.snapshot.seen.contact_s if node.loop.snapshot is not None else None
+    return contact_s is not None and contact_s < LEAVE_LIMIT_S
 
 
 def _checkpoint(node: Shutdown) -> None:
@@ -201,7 +205,7 @@ def _may_leave(node: Shutdown) -> bool:
 def _is_synchronous_standby(node: Shutdown) -> bool:
     """Return whether this node is a synchronous standby, so that commits could block until its loss is detected."""
     view = node.replica.view()
-    if view.leader is None or view.state.primary in {None, node.me}:
+    if (view.leader is None and not _has_quorum(node)) or view.state.primary in {None, node.me}:
         return False
     return node.me in synchronous.union(view.state.sync)[0]
 

@@ -199,6 +199,20 @@ def test_a_synchronous_standby_outlasts_a_primary_that_also_shuts_down(tmp_path,
     assert node.end() == ["primary down", "down", "job ends"]
 
 
+def test_a_synchronous_standby_outlasts_the_primary_while_raft_leadership_changes_hands(tmp_path, monkeypatch):
+    def primary_stops(node):
+        node.story.append("primary down")
+        node.loop.snapshot = None
+
+    monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
+    rounds = [*[lambda node: None] * 9, primary_stops]
+    node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=rounds)
+    node.replica.leader, seen = None, replace(standby(), contact_s=0.1)
+    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=seen)
+
+    assert node.end() == ["primary down", "down", "job ends"]
+
+
 def test_the_raft_leadership_goes_to_another_host_than_the_primarys_before_postgresql_stops(tmp_path):
     node = Node(tmp_path, state(appointment=LED_BY_PG2))
     node.replica.leads, node.replica.leading_since_s = True, 0.0
