@@ -28,7 +28,7 @@ def convert(spec: UpgradeSpec, progress: Progress) -> Built:
     for mark in work.data_dir.glob("pg_replslot/*/*.json"):  # they identify the logical slots (R21)
         if (target := work.new / mark.relative_to(work.data_dir)).parent.is_dir():
             shutil.copy(mark, target)
-    definition_times.install(work.data_dir, work.new, spec.new, progress.note)
+    definition_times.install(work.data_dir, work.new, control.next_xid, progress.note)
     write_incarnation(work.new, spec.incarnation)
     progress.phase("packing the catalogs")
     in_parallel((partial(bundle.pack, work.data_dir, work.new, work.bundle), partial(flush, spec.new, work.new)), 2)

@@ -4,17 +4,14 @@ pg_upgrade writes every catalog row again. Without the old times, the module wou
 that has prepared a statement. It reads the result in sessions/module/history.c.
 """
 
-import re
 from array import array
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from appliance.features.upgrade.jobs.server import Server
 from appliance.ha.model.session_module import PINS_SINCE_REVISION
 from appliance.postgres.config.modules import SESSIONS_REVISION_PARAMETER
-from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.subprocesses import run
 
 PENDING_FILE = "pgsql_tmp.appliance.definition_times"
 """In the old data directory. Its server removes the file when a migration commits."""
@@ -23,7 +20,6 @@ TIMES_FILE = "pg_stat/appliance_definition_times"
 _BUCKETS = 1 << 20
 _XID_RANGE = 1 << 32
 _FIRST_NORMAL_XID = 3
-_LIMIT_S = 5.0
 _ROWS = """
 SELECT d.oid::int8 + 31 * hashname(nspname)::int8 + coalesce(hashname(name), 0) + attnum,
   written::text, pg_snapshot_xmax(pg_current_snapshot())
@@ -61,10 +57,19 @@ def _read_times(server: Server) -> "array[int]":
         raise PostgresError("a prepared transaction could still commit a migration")
     times = array("Q", [0]) * _BUCKETS
     for database in server.databases():
-        for key, xid, next_xid in server.ask(_ROWS, database):
+        for key, xid, next_xid in _definitions(server, database):
             bucket = int(key) % _BUCKETS
             times[bucket] = max(times[bucket], _with_epoch(int(xid), int(next_xid)))
     return times
+
+
+def _definitions(server: Server, database: str) -> Iterator[tuple[str, ...]]:
+    """A database can have millions of columns."""
+    with server.session(database) as ask:
+        ask("BEGIN READ ONLY")
+        ask(f"DECLARE definitions CURSOR FOR {_ROWS}")
+        while rows := ask("FETCH 10000 FROM definitions"):
+            yield from rows
 
 
 def _with_epoch(xid: int, next_xid: int) -> int:
@@ -73,17 +78,14 @@ def _with_epoch(xid: int, next_xid: int) -> int:
     return next_xid - age if xid >= _FIRST_NORMAL_XID and age < next_xid else 1
 
 
-def install(old: Path, new: Path, binaries: Binaries, note: Callable[[str], None]) -> None:
+def install(old: Path, new: Path, next_xid: int, note: Callable[[str], None]) -> None:
     """Call this after pg_upgrade. The module ignores an incomplete file."""
     pending = old / PENDING_FILE
     if not pending.exists():
         return
     try:
-        control = run([binaries.tool("pg_controldata"), "-D", str(new)], limit_s=_LIMIT_S)
-        if found := re.search(r"NextXID: +(\d+):(\d+)", control):
-            upgraded_at = array("Q", [int(found[1]) * _XID_RANGE + int(found[2])])
-            (new / TIMES_FILE).write_bytes(upgraded_at.tobytes() + pending.read_bytes())
-    except (PostgresError, OSError) as error:
+        (new / TIMES_FILE).write_bytes(array("Q", [next_xid]).tobytes() + pending.read_bytes())
+    except OSError as error:
         (new / TIMES_FILE).unlink(missing_ok=True)
         note(f"cannot pass on when tables have changed ({error}); {_EFFECT}")
     pending.unlink()

@@ -13,6 +13,7 @@ import pytest
 from appliance.features.upgrade.jobs import definition_times
 from appliance.features.upgrade.jobs.server import Server
 from appliance.node.routing.sessions import Sessions
+from appliance.postgres.datadir.control import read_control
 from tests.harness.wire import BINARY, bind, describe_statement, execute, parse
 
 pytestmark = pytest.mark.slow
@@ -173,7 +174,7 @@ def upgrade(rig):
         subprocess.run([*initdb, f"--locale={locale}"], check=True)
         places = ("-b", bin_dir, "-B", bin_dir, "-d", old, "-D", new, "-U", "postgres", "-p", str(server.port))
         subprocess.run([tool("pg_upgrade"), *places, "-P", str(server.port)], check=True, cwd=server.root)
-        definition_times.install(old, new, server.binaries, pytest.fail)
+        definition_times.install(old, new, read_control(server.binaries, new).next_xid, pytest.fail)
         shutil.copy(old / "postgresql.conf", new)
         shutil.rmtree(old)
         new.rename(old)
