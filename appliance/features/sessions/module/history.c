@@ -20,9 +20,11 @@
 #include "access/xlogrecovery.h"
 #define insertion_timeline() GetWALInsertionTimeLine()
 #define flushed_lsn() GetFlushRecPtr(NULL)
+#define replaying_lsn(timeline) GetCurrentReplayRecPtr(timeline)
 #else
 #define insertion_timeline() ThisTimeLineID
 #define flushed_lsn() GetFlushRecPtr()
+#define replaying_lsn(timeline) GetXLogReplayRecPtr(timeline)
 #endif
 
 /*
@@ -103,17 +105,24 @@ history_present(void)
 WalPoint
 history_flush(void)
 {
-	if (!RecoveryInProgress())
-	{
-		XLogRecPtr	end = GetXLogInsertRecPtr();
+	XLogRecPtr	end;
 
-		/* At the start of a page, that position is after a header that has not been written yet. */
-		if (XLogSegmentOffset(end, wal_segment_size) == SizeOfXLogLongPHD)
-			end -= SizeOfXLogLongPHD;
-		else if (end % XLOG_BLCKSZ == SizeOfXLogShortPHD)
-			end -= SizeOfXLogShortPHD;
-		XLogFlush(end);
+	if (RecoveryInProgress())
+	{
+		WalPoint	point = history_present();
+
+		/* A commit is visible before the replay of its record has ended. */
+		point.lsn = replaying_lsn(&point.timeline);
+		return point;
 	}
+	end = GetXLogInsertRecPtr();
+
+	/* At the start of a page, that position is after a header that has not been written yet. */
+	if (XLogSegmentOffset(end, wal_segment_size) == SizeOfXLogLongPHD)
+		end -= SizeOfXLogLongPHD;
+	else if (end % XLOG_BLCKSZ == SizeOfXLogShortPHD)
+		end -= SizeOfXLogShortPHD;
+	XLogFlush(end);
 	return history_present();
 }
 

@@ -13,11 +13,14 @@ import pytest
 from appliance.features.upgrade.jobs import definition_times
 from appliance.features.upgrade.jobs.server import Server
 from appliance.node.routing.sessions import Sessions
+from appliance.postgres.config.settings import server_argv
 from appliance.postgres.datadir.control import read_control
-from tests.harness.wire import BINARY, bind, describe_statement, execute, parse
+from tests.harness.wire import BINARY, SYNC, bind, describe_statement, execute, parse
+from tests.lab.host import wait_until
 
 pytestmark = pytest.mark.slow
 USE_IDS = "DO $$BEGIN FOR i IN 1..500 LOOP PERFORM pg_current_xact_id(); COMMIT; END LOOP; END$$"
+TABLE_LOCKS = "SELECT 1 FROM pg_locks WHERE relation = 'public.sums'::regclass"
 
 
 @pytest.fixture(autouse=True)
@@ -58,6 +61,14 @@ def go_back(rig, copy):
     rig.administer(USE_IDS)
 
 
+def restore_to_before(server, xid):
+    target = f"recovery_target_xid = {xid}\nrecovery_target_inclusive = off\nrecovery_target_action = promote\n"
+    (server.data_dir / "postgresql.auto.conf").write_text(target)
+    server.process = subprocess.Popen(server_argv(server.binaries, server.data_dir, server.settings))
+    server.until(lambda seen: not seen.in_recovery)
+    server.stop()
+
+
 def test_a_client_keeps_its_statements_after_promotions(rig):
     rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
     client = prepared(rig, "TABLE sums")
@@ -90,6 +101,41 @@ def test_a_restore_counts_for_a_client_with_more_statements_than_it_can_carry(ri
     assert read(client, "s99") == struct.pack("!q", 42)
     go_back(rig, backup)
     assert read(client, "s99") == "0A000"
+
+
+@pytest.mark.parametrize("server", [17], indirect=True)
+def test_a_restore_counts_for_a_client_that_waited_for_the_migration_on_a_standby(rig):
+    server, usual = rig.server, rig.server.settings
+    old, backup = server.root / "old", server.root / "backup"
+    rig.client().execute("CREATE TABLE sums AS SELECT 42::float8 AS amount")
+    rig.client().execute("; ".join(f"CREATE TABLE a.t{number} (note text)" for number in range(300)))
+    with stopped(rig):
+        shutil.copytree(server.data_dir, old)
+    with psycopg.connect(rig.dsn("direct")) as migration:
+        migration.execute("ALTER TABLE sums ALTER amount TYPE bigint")
+        migration.execute("DROP SCHEMA a CASCADE")  # the standby removes its files after it has released the locks
+        (xid,) = migration.execute("SELECT txid_current()").fetchone()
+    with stopped(rig):
+        shutil.copytree(server.data_dir / "pg_wal", old / "pg_wal", dirs_exist_ok=True)
+        (old / "standby.signal").touch()
+        shutil.copytree(old, backup)
+        shutil.rmtree(server.data_dir)
+        old.rename(server.data_dir)
+        server.settings = replace(usual, votes=False, parameters={**usual.parameters, "recovery_min_apply_delay": "1h"})
+    wait_until(lambda: server.sql(f"{TABLE_LOCKS} AND granted"), 30, "the standby has replayed the lock")
+    client = rig.wire()
+    client.send(parse("TABLE sums", "s"), describe_statement("s"), SYNC)
+    wait_until(lambda: server.sql(f"{TABLE_LOCKS} AND NOT granted"), 30, "the client waits for the lock")
+    server.settings = usual
+    server.reload()
+    client.read()
+    assert read(client) == struct.pack("!q", 42)
+    with stopped(rig):
+        shutil.rmtree(server.data_dir)
+        backup.rename(server.data_dir)
+        restore_to_before(server, xid)
+    rig.administer(USE_IDS)
+    assert read(client) == "0A000"
 
 
 def test_a_failover_after_a_wal_switch_disconnects_no_client(rig):
