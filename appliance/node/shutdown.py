@@ -10,6 +10,7 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
+from dataclasses import field
 
 from appliance.cluster import synchronous
 from appliance.cluster.codec import encode_command
@@ -70,10 +71,17 @@ class Shutdown:
     hurried: Callable[[], bool]
     draining: Callable[[], bool] = lambda: False
     """starts the drain of this server's clients, and returns whether it still runs; it ends after drain_timeout"""
+    reports: dict[str, tuple[Report, float]] = field(default_factory=dict)
+    """each member's last report, and when it was made; a new Raft leader has none at first"""
 
     @property
     def state(self) -> ClusterState:
         return self.replica.view().state
+
+    def remember_reports(self) -> None:
+        if self.loop.snapshot is not None:
+            for name, seen in self.loop.snapshot.reports.items():
+                self.reports[name] = seen.report, time.monotonic() - seen.age_s
 
     def wait(self, limit_s: float, reached: Callable[[], bool], works: Callable[[], bool] = lambda: False) -> bool:
         """Run the control loop until `reached` is true. Return False on timeout or if the shutdown is hurried.
@@ -81,10 +89,12 @@ class Shutdown:
         The timeout counts from the last time that `works` was true, and so does systemd's.
         """
         since_s = time.monotonic()
+        self.remember_reports()
         while not reached():
             if self.hurried() or time.monotonic() - since_s > limit_s:
                 return False
             self.go_on()
+            self.remember_reports()
             if works():
                 since_s = time.monotonic()
                 notify(f"EXTEND_TIMEOUT_USEC={_EXTEND_S * 10**6}")
@@ -259,9 +269,11 @@ def _await_primary(node: Shutdown) -> None:
     """Stay in Raft while the primary's node shuts down too. Without a quorum, it would be fenced in its checkpoint."""
 
     def ending() -> Report | None:
-        snapshot, primary = node.loop.snapshot, node.state.primary
-        seen = snapshot.reports.get(primary or "") if snapshot is not None and primary != node.me else None
-        return seen.report if seen and seen.age_s <= BLOCKED_S and seen.report.ending and seen.report.running else None
+        primary = node.state.primary
+        if primary is None or primary == node.me or primary not in node.reports:
+            return None
+        report, made_s = node.reports[primary]
+        return report if time.monotonic() - made_s <= BLOCKED_S and report.ending and report.running else None
 
     node.wait(BLOCKED_S, lambda: not ending(), lambda: (report := ending()) is not None and progresses(report.activity))
 

@@ -118,6 +118,11 @@ def moves(phase):
     return move
 
 
+def primary_stops(node):
+    node.story.append("primary down")
+    node.loop.snapshot.reports = heard(report("pg2", ending=True, running=False))
+
+
 def interrupted(node):
     node.interrupts += 1
 
@@ -186,10 +191,6 @@ def test_r8_a_synchronous_standby_stops_when_no_commit_waits_for_it_any_more(tmp
 
 
 def test_a_synchronous_standby_outlasts_a_primary_that_also_shuts_down(tmp_path, monkeypatch):
-    def primary_stops(node):
-        node.story.append("primary down")
-        node.loop.snapshot = None
-
     monkeypatch.setattr(shutdown, "LEAVE_LIMIT_S", -1.0)
     monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
     rounds = [*[lambda node: None] * 9, primary_stops]
@@ -200,10 +201,6 @@ def test_a_synchronous_standby_outlasts_a_primary_that_also_shuts_down(tmp_path,
 
 
 def test_a_synchronous_standby_outlasts_the_primary_while_raft_leadership_changes_hands(tmp_path, monkeypatch):
-    def primary_stops(node):
-        node.story.append("primary down")
-        node.loop.snapshot = None
-
     monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
     rounds = [*[lambda node: None] * 9, primary_stops]
     node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=rounds)
@@ -211,6 +208,30 @@ def test_a_synchronous_standby_outlasts_the_primary_while_raft_leadership_change
     node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=seen)
 
     assert node.end() == ["primary down", "down", "job ends"]
+
+
+def new_leader_without_reports(node):
+    node.loop.snapshot.reports = {}
+
+
+@pytest.mark.parametrize("leave_limit_s", [-1.0, 0.02], ids=["while it waits", "before it waits"])
+def test_a_new_raft_leader_without_the_primarys_report_does_not_stop_a_standby(tmp_path, monkeypatch, leave_limit_s):
+    monkeypatch.setattr(shutdown, "LEAVE_LIMIT_S", leave_limit_s)
+    monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
+    rounds = [*[new_leader_without_reports] * 30, primary_stops]
+    node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=rounds)
+    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=standby())
+
+    assert node.end() == ["primary down", "down", "job ends"]
+
+
+def test_a_standby_stops_if_the_primarys_report_does_not_return(tmp_path, monkeypatch):
+    monkeypatch.setattr(shutdown, "BLOCKED_S", 0.3)
+    monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
+    node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=[new_leader_without_reports])
+    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=standby())
+
+    assert node.end() == ["down", "job ends"]
 
 
 def test_the_raft_leadership_goes_to_another_host_than_the_primarys_before_postgresql_stops(tmp_path):
