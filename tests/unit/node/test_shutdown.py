@@ -217,6 +217,8 @@ def new_leader_without_reports(node):
 @pytest.mark.parametrize("leave_limit_s", [-1.0, 0.02], ids=["while it waits", "before it waits"])
 def test_a_new_raft_leader_without_the_primarys_report_does_not_stop_a_standby(tmp_path, monkeypatch, leave_limit_s):
     monkeypatch.setattr(shutdown, "LEAVE_LIMIT_S", leave_limit_s)
+    monkeypatch.setattr(shutdown, "BLOCKED_S", 600.0)
+    monkeypatch.setattr(shutdown, "KILL_LIMIT_S", 600.0)
     monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
     rounds = [*[new_leader_without_reports] * 30, primary_stops]
     node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=rounds)
