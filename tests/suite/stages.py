@@ -228,6 +228,7 @@ AREAS = {
     "citus": (
         *("unit/features/citus", "unit/api/test_citus.py", "unit/cli/test_citus.py", "model/test_citus.py"),
         *("nodes/citus", "ui/test_citus.py", "citus", "postgres/instance/test_feature_jobs.py", _SERVICES),
+        "postgres/instance/test_citus_locks.py",
     ),
     "access": (
         *("unit/cluster/test_access.py", "unit/ha/test_config_scope.py", "unit/node/tls", "unit/node/audit"),

@@ -3,14 +3,20 @@
 import time
 from contextlib import closing
 
+from appliance.config.model import NodeConfig
 from appliance.features.citus.runtime.duty import Shared
-from appliance.features.citus.runtime.session import APPLICATION, Session
+from appliance.features.citus.runtime.session import APPLICATION, Session, Sessions
 from appliance.postgres.client.primary_session import LIMIT_S
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 
 _POLL_S = 0.1
 _QUEUE_S = 0.2
 """Below deadlock_timeout, so that this node gives way before PostgreSQL aborts an application's transaction."""
+_WATCH_S = 0.005
+_GIVE_WAY = """
+SELECT pg_cancel_backend($1) FROM unnest(pg_blocking_pids($1)) AS blocker
+WHERE $1 = ANY (pg_blocking_pids(blocker)) LIMIT 1
+"""
 _IN_USE = """
 SELECT relation::regclass::text, bool_or(pid IN (
   SELECT pid FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))))
@@ -50,7 +56,7 @@ def forced(shared: Shared, session: Session, sql: str, *parameters: object, from
     session.wire.answer(until_s + 1)
 
 
-def lock_tables(session: Session, tables: list[str], until_s: float) -> bool:
+def lock_tables(config: NodeConfig, session: Session, tables: list[str], until_s: float) -> bool:
     """Lock all of these tables on this server, or none. Return whether that worked.
 
     Citus aborts an application's transaction for a deadlock of any duration. So take the free tables without waiting,
@@ -58,44 +64,66 @@ def lock_tables(session: Session, tables: list[str], until_s: float) -> bool:
     """
     session.ask("SAVEPOINT tables")
     first: list[str] = []
-    while time.monotonic() < until_s:
-        session.ask("SET LOCAL citus.enable_ddl_propagation = off")
-        session.ask("SET LOCAL log_min_messages = fatal")
-        session.set_local("lock_timeout", _QUEUE_S)
-        missed = next((name for name in first if not _lock(session, [name])), None)
-        if (missed := missed or _lock_rest(session, {*tables} - {*first}, until_s)) is None:
-            session.ask("RESET citus.enable_ddl_propagation")
-            session.ask("RESET log_min_messages")
-            session.ask("RELEASE tables")
-            return True
-        session.ask("ROLLBACK TO tables")
-        first = list(dict.fromkeys((missed, *first)))
+    with closing(Sessions(config)) as watchers:
+        while time.monotonic() < until_s:
+            session.ask("SET LOCAL citus.enable_ddl_propagation = off")
+            session.ask("SET LOCAL log_min_messages = fatal")
+            session.set_local("lock_timeout", _QUEUE_S)
+            missed = next((name for name in first if not _queue(session, watchers, name)), None)
+            if (missed := missed or _lock_rest(session, watchers, {*tables} - {*first}, until_s)) is None:
+                session.ask("RESET citus.enable_ddl_propagation")
+                session.ask("RESET log_min_messages")
+                session.ask("RELEASE tables")
+                return True
+            session.ask("ROLLBACK TO tables")
+            first = list(dict.fromkeys((missed, *first)))
     session.ask("RELEASE tables")
     return False
 
 
-def _lock_rest(session: Session, left: set[str], until_s: float) -> str | None:
+def _lock_rest(session: Session, watchers: Sessions, left: set[str], until_s: float) -> str | None:
     """Return a table that is in the way, or None. Queue only for one that is in constant use."""
     queue_s = time.monotonic() + _QUEUE_S
     while left:
         used = {name: waits == "t" for name, waits in session.ask(_IN_USE) if name in left}
         if any(used.values()) or time.monotonic() > until_s:
             return max(sorted(left), key=lambda name: used.get(name, False))
-        if (free := left - used.keys()) and _lock(session, sorted(free), " NOWAIT"):
+        if (free := left - used.keys()) and _lock_free(session, sorted(free)):
             left -= free
         elif time.monotonic() < queue_s:
             time.sleep(_QUEUE_S / 40)
-        elif _lock(session, [name := min(used or left)]):
+        elif _queue(session, watchers, name := min(used or left)):
             left.remove(name)
         else:
             return name
     return None
 
 
-def _lock(session: Session, tables: list[str], option: str = "") -> bool:
+def _lock_free(session: Session, tables: list[str]) -> bool:
+    return _is_granted(session, _request(session, tables, " NOWAIT"))
+
+
+def _queue(session: Session, watchers: Sessions, table: str) -> bool:
+    """Wait for a table, but give way as soon as one of its users waits for this session."""
+    watcher = watchers[session.database]
+    until_s = _request(session, [table])
+    while time.monotonic() < until_s and not session.wire.answers_within(_WATCH_S):
+        if watcher.ask(_GIVE_WAY, session.wire.backend_pid):
+            break
+    return _is_granted(session, until_s)
+
+
+def _request(session: Session, tables: list[str], option: str = "") -> float:
+    """Send the statement, and return the deadline for its answer."""
     session.ask("SAVEPOINT attempt")
+    until_s = time.monotonic() + LIMIT_S
+    session.wire.send(f"LOCK TABLE ONLY {', ONLY '.join(tables)}{option}", [], until_s)
+    return until_s
+
+
+def _is_granted(session: Session, until_s: float) -> bool:
     try:
-        session.ask(f"LOCK TABLE ONLY {', ONLY '.join(tables)}{option}")
+        session.wire.answer(until_s)
     except PostgresUnreachable:
         raise
     except PostgresError:

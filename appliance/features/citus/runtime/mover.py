@@ -155,7 +155,7 @@ class Mover(Duty):
             locks.begin(session, request.timeout_s)
             if request.reads:
                 tables = catalog.tables_on(session, group)
-                holds_reads &= locks.lock_tables(session, tables, began_s + request.cooldown_s / 2)
+                holds_reads &= locks.lock_tables(self.shared.config, session, tables, began_s + request.cooldown_s / 2)
         for session in sessions:
             for row in rows_of(catalog.node_rows(session), group, "primary"):
                 pause = "SELECT citus_pause_node_within_txn($1)"
