@@ -6,31 +6,51 @@ from contextlib import closing
 from types import SimpleNamespace
 
 import psycopg
+import pytest
 
 from appliance.features.citus.runtime import locks
-from appliance.features.citus.runtime.session import Session
+from appliance.features.citus.runtime.session import APPLICATION, Session
 from tests.lab.host import wait_until
 
 TABLES = ["public.accounts", "public.entries"]
 
 
-def test_a_hold_that_waits_for_a_table_gives_way_to_its_user(primary, monkeypatch):
-    """PostgreSQL's own detector stands in for that of Citus, and would abort the application first."""
-    monkeypatch.setattr(locks, "_QUEUE_S", 2.0)
+def config_of(server):
+    return SimpleNamespace(postgresql=SimpleNamespace(socket_dir=server.root, port=server.port))
+
+
+def hold_against(primary, watcher, last_statement):
+    """Lock the tables while an application has the second. Return those that are locked in the end."""
     for table in TABLES:
         primary.sql(f"CREATE TABLE {table} (id int)")
-    config = SimpleNamespace(postgresql=SimpleNamespace(socket_dir=primary.root, port=primary.port))
     with (
-        closing(Session(config, "postgres")) as session,
+        closing(watcher),
+        closing(Session(config_of(primary), "postgres")) as session,
         ThreadPoolExecutor() as pool,
         psycopg.connect(host=primary.root, port=primary.port, user="postgres") as application,
     ):
         application.execute("INSERT INTO entries VALUES (1)")
         locks.begin(session, 60)
-        hold = pool.submit(locks.lock_tables, config, session, TABLES, time.monotonic() + 60)
+        hold = pool.submit(locks.lock_tables, session, watcher, TABLES, time.monotonic() + 60)
         wait_until(lambda: primary.sql("SELECT 1 FROM pg_locks WHERE NOT granted"), 30, "the hold waits")
-        application.execute("INSERT INTO accounts VALUES (1)")
+        application.execute(last_statement)
         application.commit()
         assert hold.result()
-        held = session.column("SELECT relation::regclass::text FROM pg_locks WHERE mode = 'AccessExclusiveLock'")
-    assert sorted(held) == TABLES
+        return sorted(session.column("SELECT relation::regclass FROM pg_locks WHERE mode = 'AccessExclusiveLock'"))
+
+
+def test_a_hold_that_waits_for_a_table_gives_way_to_its_user(primary, monkeypatch):
+    """PostgreSQL's own detector stands in for that of Citus, and would abort the application first."""
+    monkeypatch.setattr(locks, "_QUEUE_S", 2.0)
+    watcher = locks.Watcher(config_of(primary), "postgres")
+    assert hold_against(primary, watcher, "INSERT INTO accounts VALUES (1)") == TABLES
+
+
+@pytest.mark.parametrize("fault", ["refused", "terminated"])
+def test_a_hold_succeeds_without_its_watcher(primary, fault):
+    watcher = locks.Watcher(config_of(primary), "missing" if fault == "refused" else "postgres")
+    ended = primary.sql(
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = $1", APPLICATION
+    )
+    assert len(ended) == (fault == "terminated")
+    assert hold_against(primary, watcher, "INSERT INTO entries VALUES (2)") == TABLES

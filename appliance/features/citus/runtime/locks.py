@@ -1,11 +1,11 @@
 """Take the locks that stop a group's statements at the coordinator."""
 
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 
 from appliance.config.model import NodeConfig
 from appliance.features.citus.runtime.duty import Shared
-from appliance.features.citus.runtime.session import APPLICATION, Session, Sessions
+from appliance.features.citus.runtime.session import APPLICATION, Session
 from appliance.postgres.client.primary_session import LIMIT_S
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 
@@ -56,7 +56,31 @@ def forced(shared: Shared, session: Session, sql: str, *parameters: object, from
     session.wire.answer(until_s + 1)
 
 
-def lock_tables(config: NodeConfig, session: Session, tables: list[str], until_s: float) -> bool:
+class Watcher:
+    """A second session, which ends another's wait for a table if one of its users waits for that session.
+
+    If it cannot connect or fails, only `lock_timeout` ends the wait.
+    """
+
+    def __init__(self, config: NodeConfig, database: str) -> None:
+        self._session: Session | None = None
+        with suppress(PostgresError):
+            self._session = Session(config, database)
+
+    def ends_deadlock(self, waiter: Session) -> bool:
+        try:
+            return bool(self._session and self._session.ask(_GIVE_WAY, waiter.wire.backend_pid, limit_s=_QUEUE_S))
+        except PostgresError:
+            self.close()
+            return False
+
+    def close(self) -> None:
+        if self._session is not None:
+            self._session.close()
+        self._session = None
+
+
+def lock_tables(session: Session, watcher: Watcher, tables: list[str], until_s: float) -> bool:
     """Lock all of these tables on this server, or none. Return whether that worked.
 
     Citus aborts an application's transaction for a deadlock of any duration. So take the free tables without waiting,
@@ -64,24 +88,23 @@ def lock_tables(config: NodeConfig, session: Session, tables: list[str], until_s
     """
     session.ask("SAVEPOINT tables")
     first: list[str] = []
-    with closing(Sessions(config)) as watchers:
-        while time.monotonic() < until_s:
-            session.ask("SET LOCAL citus.enable_ddl_propagation = off")
-            session.ask("SET LOCAL log_min_messages = fatal")
-            session.set_local("lock_timeout", _QUEUE_S)
-            missed = next((name for name in first if not _queue(session, watchers, name)), None)
-            if (missed := missed or _lock_rest(session, watchers, {*tables} - {*first}, until_s)) is None:
-                session.ask("RESET citus.enable_ddl_propagation")
-                session.ask("RESET log_min_messages")
-                session.ask("RELEASE tables")
-                return True
-            session.ask("ROLLBACK TO tables")
-            first = list(dict.fromkeys((missed, *first)))
+    while time.monotonic() < until_s:
+        session.ask("SET LOCAL citus.enable_ddl_propagation = off")
+        session.ask("SET LOCAL log_min_messages = fatal")
+        session.set_local("lock_timeout", _QUEUE_S)
+        missed = next((name for name in first if not _queue(session, watcher, name)), None)
+        if (missed := missed or _lock_rest(session, watcher, {*tables} - {*first}, until_s)) is None:
+            session.ask("RESET citus.enable_ddl_propagation")
+            session.ask("RESET log_min_messages")
+            session.ask("RELEASE tables")
+            return True
+        session.ask("ROLLBACK TO tables")
+        first = list(dict.fromkeys((missed, *first)))
     session.ask("RELEASE tables")
     return False
 
 
-def _lock_rest(session: Session, watchers: Sessions, left: set[str], until_s: float) -> str | None:
+def _lock_rest(session: Session, watcher: Watcher, left: set[str], until_s: float) -> str | None:
     """Return a table that is in the way, or None. Queue only for one that is in constant use."""
     queue_s = time.monotonic() + _QUEUE_S
     while left:
@@ -92,7 +115,7 @@ def _lock_rest(session: Session, watchers: Sessions, left: set[str], until_s: fl
             left -= free
         elif time.monotonic() < queue_s:
             time.sleep(_QUEUE_S / 40)
-        elif _queue(session, watchers, name := min(used or left)):
+        elif _queue(session, watcher, name := min(used or left)):
             left.remove(name)
         else:
             return name
@@ -103,12 +126,10 @@ def _lock_free(session: Session, tables: list[str]) -> bool:
     return _is_granted(session, _request(session, tables, " NOWAIT"))
 
 
-def _queue(session: Session, watchers: Sessions, table: str) -> bool:
-    """Wait for a table, but give way as soon as one of its users waits for this session."""
-    watcher = watchers[session.database]
+def _queue(session: Session, watcher: Watcher, table: str) -> bool:
     until_s = _request(session, [table])
     while time.monotonic() < until_s and not session.wire.answers_within(_WATCH_S):
-        if watcher.ask(_GIVE_WAY, session.wire.backend_pid):
+        if watcher.ends_deadlock(session):
             break
     return _is_granted(session, until_s)
 

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Mapping
 from concurrent.futures import Future
+from contextlib import closing
 from queue import SimpleQueue
 
 from appliance.cluster.addresses import join_address
@@ -150,12 +151,10 @@ class Mover(Duty):
         sessions, began_s = [self.sessions[name] for name in now.databases], time.monotonic()
         if any(map(catalog.running_job, sessions)):
             raise PostgresError("a rebalance is running; see `appliance citus status`")
-        holds_reads, from_s = request.reads, began_s + request.cooldown_s
+        from_s = began_s + request.cooldown_s
         for session in sessions:
             locks.begin(session, request.timeout_s)
-            if request.reads:
-                tables = catalog.tables_on(session, group)
-                holds_reads &= locks.lock_tables(self.shared.config, session, tables, began_s + request.cooldown_s / 2)
+        holds_reads = request.reads and self._lock_tables(sessions, group, began_s + request.cooldown_s / 2)
         for session in sessions:
             for row in rows_of(catalog.node_rows(session), group, "primary"):
                 pause = "SELECT citus_pause_node_within_txn($1)"
@@ -163,6 +162,13 @@ class Mover(Duty):
         if holds_reads:
             return "the coordinator holds reads and writes"
         return f"the coordinator holds writes{' only, because it could not lock the tables' if request.reads else ''}"
+
+    def _lock_tables(self, sessions: list[Session], group: int, until_s: float) -> bool:
+        if not sessions:
+            return True
+        with closing(locks.Watcher(self.shared.config, sessions[0].database)) as watcher:
+            locked = [locks.lock_tables(each, watcher, catalog.tables_on(each, group), until_s) for each in sessions]
+        return all(locked)
 
 
 def _epochs(now: Round, but: int) -> dict[int, int]:

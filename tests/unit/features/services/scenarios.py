@@ -338,7 +338,7 @@ class Citus(Scenario):
                 updated.clear()
                 self.act("COMMIT")
 
-        return SimpleNamespace(ask=ask, close=updated.clear, wire=SimpleNamespace(closed=False))
+        return SimpleNamespace(database="app", ask=ask, close=updated.clear, wire=SimpleNamespace(closed=False))
 
     @property
     def hosts(self):

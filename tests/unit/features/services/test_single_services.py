@@ -166,6 +166,7 @@ def test_passwords_that_arrive_after_the_sites_promotion_are_discarded(begin):
 def request_for_hold(node, operation="op1", index=51):
     node.script(catalog, "running_job")
     node.script(catalog, "tables_on", ["orders"])
+    node.patch(locks, "Watcher", lambda *_: SimpleNamespace(close=lambda: None))
     node.script(locks, "lock_tables", True)
     card = card_of(after(node.worker, replace(citus.SWITCHOVER, id=operation, target="pg1", epoch=5)), index, "")
     node.scheduler.service("link").watchers["group1"].note(card)
