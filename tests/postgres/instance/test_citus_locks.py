@@ -1,5 +1,6 @@
 """The coordinator's hold locks its tables without a deadlock with an application."""
 
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -54,3 +55,30 @@ def test_a_hold_succeeds_without_its_watcher(primary, fault):
     )
     assert len(ended) == (fault == "terminated")
     assert hold_against(primary, watcher, "INSERT INTO entries VALUES (2)") == TABLES
+
+
+@pytest.mark.slow
+def test_a_hold_gets_a_table_whose_transactions_overlap_and_outlast_its_first_wait(primary):
+    primary.sql("CREATE TABLE public.entries (id int)")
+    ended = threading.Event()
+
+    def work(number):
+        time.sleep(number / 12)
+        with psycopg.connect(host=primary.root, port=primary.port, user="postgres", autocommit=True) as application:
+            while not ended.is_set():
+                application.execute("SELECT pg_sleep(0.6), (SELECT count(*) FROM entries)")
+
+    users = "SELECT count(*) FROM pg_locks WHERE relation = 'public.entries'::regclass"
+    with (
+        ThreadPoolExecutor(8) as pool,
+        closing(Session(config_of(primary), "postgres")) as session,
+        closing(locks.Watcher(config_of(primary), "postgres")) as watcher,
+    ):
+        clients = [pool.submit(work, number) for number in range(8)]
+        try:
+            wait_until(lambda: int(primary.value(users)) == 8, 30, "all clients use the table")
+            locks.begin(session, 60)
+            assert locks.lock_tables(session, watcher, ["public.entries"], time.monotonic() + 20)
+        finally:
+            ended.set()
+    assert [client.result() for client in clients] == [None] * 8

@@ -11,6 +11,8 @@ from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 
 _POLL_S = 0.1
 _QUEUE_S = 0.2
+"""The first wait for a table. It doubles with each attempt, so that longer transactions can end too."""
+_LONGEST_QUEUE_S = 0.8
 """Below deadlock_timeout, so that this node gives way before PostgreSQL aborts an application's transaction."""
 _WATCH_S = 0.005
 _GIVE_WAY = """
@@ -88,10 +90,11 @@ def lock_tables(session: Session, watcher: Watcher, tables: list[str], until_s: 
     """
     session.ask("SAVEPOINT tables")
     first: list[str] = []
+    wait_s = _QUEUE_S
     while time.monotonic() < until_s:
         session.ask("SET LOCAL citus.enable_ddl_propagation = off")
         session.ask("SET LOCAL log_min_messages = fatal")
-        session.set_local("lock_timeout", _QUEUE_S)
+        session.set_local("lock_timeout", wait_s)
         missed = next((name for name in first if not _queue(session, watcher, name)), None)
         if (missed := missed or _lock_rest(session, watcher, {*tables} - {*first}, until_s)) is None:
             session.ask("RESET citus.enable_ddl_propagation")
@@ -100,6 +103,7 @@ def lock_tables(session: Session, watcher: Watcher, tables: list[str], until_s: 
             return True
         session.ask("ROLLBACK TO tables")
         first = list(dict.fromkeys((missed, *first)))
+        wait_s = min(2 * wait_s, _LONGEST_QUEUE_S, until_s - time.monotonic())
     session.ask("RELEASE tables")
     return False
 
