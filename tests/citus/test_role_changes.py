@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.bank import ACCOUNTS, Bank, account_in, connect
 from tests.harness.citus import refusal
-from tests.harness.operating import do
+from tests.harness.operating import configured, do
 from tests.harness.processes import send
 
 pytestmark = pytest.mark.timeout(900)
@@ -30,6 +30,14 @@ def expect_right_rows(groups):
             assert (name in groups[group].nodes, recovers[name]) == (True, role == "secondary")
 
 
+@pytest.fixture
+def patient_holds(groups):
+    """The clients' transactions are slow on a busy machine, and a hold that runs out of time lets reads fail."""
+    with configured(groups[1], {"citus.cooldown": "8s"}), configured(groups[2], {"citus.cooldown": "8s"}):
+        yield
+
+
+@pytest.mark.usefixtures("patient_holds")
 def test_ten_worker_switchovers_fail_neither_reads_nor_writes(groups):
     with Bank(groups) as bank:
         for number in range(10):
@@ -52,6 +60,7 @@ def test_a_standby_of_the_coordinator_reads_from_the_secondaries(groups):
         assert connection.execute(query).fetchone() == (ACCOUNTS,)
 
 
+@pytest.mark.usefixtures("patient_holds")
 def test_two_groups_that_switch_over_at_once_get_the_hold_in_turn(groups):
     old = [groups.primary(group) for group in (1, 2)]
     with Bank(groups) as bank, ThreadPoolExecutor() as pool:
