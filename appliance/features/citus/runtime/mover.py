@@ -152,10 +152,10 @@ class Mover(Duty):
         if any(map(catalog.running_job, sessions)):
             raise PostgresError("a rebalance is running; see `appliance citus status`")
         from_s = began_s + request.cooldown_s
+        holds_reads = request.reads and self._lock_tables(sessions, group, request, began_s)
         for session in sessions:
-            locks.begin(session, request.timeout_s)
-        holds_reads = request.reads and self._lock_tables(sessions, group, began_s + request.cooldown_s / 2)
-        for session in sessions:
+            if not request.reads:
+                locks.begin(session, request.timeout_s)
             for row in rows_of(catalog.node_rows(session), group, "primary"):
                 pause = "SELECT citus_pause_node_within_txn($1)"
                 locks.forced(self.shared, session, pause, row.id, from_s=from_s, until_s=from_s + HOLD_GRACE_S / 2)
@@ -163,12 +163,15 @@ class Mover(Duty):
             return "the coordinator holds reads and writes"
         return f"the coordinator holds writes{' only, because it could not lock the tables' if request.reads else ''}"
 
-    def _lock_tables(self, sessions: list[Session], group: int, until_s: float) -> bool:
+    def _lock_tables(self, sessions: list[Session], group: int, request: AskHold, began_s: float) -> bool:
         if not sessions:
             return True
+        has_all, until_s = True, began_s + request.cooldown_s / 2
         with closing(locks.Watcher(self.shared.config, sessions[0].database)) as watcher:
-            locked = [locks.lock_tables(each, watcher, catalog.tables_on(each, group), until_s) for each in sessions]
-        return all(locked)
+            for session in sessions:
+                locks.begin(session, request.timeout_s)
+                has_all &= locks.lock_tables(session, watcher, catalog.tables_on(session, group), until_s)
+        return has_all
 
 
 def _epochs(now: Round, but: int) -> dict[int, int]:
