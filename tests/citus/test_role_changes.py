@@ -11,7 +11,7 @@ import pytest
 
 from tests.harness.bank import ACCOUNTS, Bank, account_in, connect
 from tests.harness.citus import refusal
-from tests.harness.operating import configured, do
+from tests.harness.operating import do
 from tests.harness.processes import send
 
 pytestmark = pytest.mark.timeout(900)
@@ -33,8 +33,11 @@ def expect_right_rows(groups):
 @pytest.fixture
 def patient_holds(groups):
     """The clients' transactions are slow on a busy machine, and a hold that runs out of time lets reads fail."""
-    with configured(groups[1], {"citus.cooldown": "8s"}), configured(groups[2], {"citus.cooldown": "8s"}):
-        yield
+    for worker in (1, 2):
+        do(groups.primary(worker), "config", "set", "citus.cooldown=8s")
+    yield
+    for worker in (1, 2):
+        do(groups.primary(worker), "config", "set", "citus.cooldown=null")
 
 
 @pytest.mark.usefixtures("patient_holds")
