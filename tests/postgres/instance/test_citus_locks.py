@@ -43,18 +43,39 @@ def hold_against(primary, watcher, last_statement):
 def test_a_hold_that_waits_for_a_table_gives_way_to_its_user(primary, monkeypatch):
     """PostgreSQL's own detector stands in for that of Citus, and would abort the application first."""
     monkeypatch.setattr(locks, "_QUEUE_S", 2.0)
-    watcher = locks.Watcher(config_of(primary), "postgres")
+    watcher = locks.DeadlockWatcher(config_of(primary), "postgres")
     assert hold_against(primary, watcher, "INSERT INTO accounts VALUES (1)") == TABLES
 
 
 @pytest.mark.parametrize("fault", ["refused", "terminated"])
 def test_a_hold_succeeds_without_its_watcher(primary, fault):
-    watcher = locks.Watcher(config_of(primary), "missing" if fault == "refused" else "postgres")
+    watcher = locks.DeadlockWatcher(config_of(primary), "missing" if fault == "refused" else "postgres")
     ended = primary.sql(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = $1", APPLICATION
     )
     assert len(ended) == (fault == "terminated")
     assert hold_against(primary, watcher, "INSERT INTO entries VALUES (2)") == TABLES
+
+
+def test_without_its_watcher_a_hold_keeps_each_wait_short(primary, monkeypatch):
+    primary.sql("CREATE TABLE public.entries (id int)")
+    watcher = locks.DeadlockWatcher(config_of(primary), "missing")
+    waits = []
+    with (
+        closing(Session(config_of(primary), "postgres")) as session,
+        psycopg.connect(host=primary.root, port=primary.port, user="postgres") as application,
+    ):
+        application.execute("INSERT INTO entries VALUES (1)")
+        locks.begin(session, 60)
+        set_local = session.set_local
+
+        def record(name, seconds):
+            waits.append(seconds)
+            set_local(name, seconds)
+
+        monkeypatch.setattr(session, "set_local", record)
+        assert not locks.lock_tables(session, watcher, ["public.entries"], time.monotonic() + 2)
+    assert max(waits) == 0.2
 
 
 @pytest.mark.slow
@@ -72,7 +93,7 @@ def test_a_hold_gets_a_table_whose_transactions_overlap_and_outlast_its_first_wa
     with (
         ThreadPoolExecutor(8) as pool,
         closing(Session(config_of(primary), "postgres")) as session,
-        closing(locks.Watcher(config_of(primary), "postgres")) as watcher,
+        closing(locks.DeadlockWatcher(config_of(primary), "postgres")) as watcher,
     ):
         clients = [pool.submit(work, number) for number in range(8)]
         try:

@@ -58,16 +58,20 @@ def forced(shared: Shared, session: Session, sql: str, *parameters: object, from
     session.wire.answer(until_s + 1)
 
 
-class Watcher:
+class DeadlockWatcher:
     """A second session, which ends another's wait for a table if one of its users waits for that session.
 
-    If it cannot connect or fails, only `lock_timeout` ends the wait.
+    If it cannot connect or fails, only `lock_timeout` ends the wait, which then stays short.
     """
 
     def __init__(self, config: NodeConfig, database: str) -> None:
         self._session: Session | None = None
         with suppress(PostgresError):
             self._session = Session(config, database)
+
+    @property
+    def is_connected(self) -> bool:
+        return self._session is not None
 
     def ends_deadlock(self, waiter: Session) -> bool:
         try:
@@ -82,7 +86,7 @@ class Watcher:
         self._session = None
 
 
-def lock_tables(session: Session, watcher: Watcher, tables: list[str], until_s: float) -> bool:
+def lock_tables(session: Session, watcher: DeadlockWatcher, tables: list[str], until_s: float) -> bool:
     """Lock all of these tables on this server, or none. Return whether that worked.
 
     Citus aborts an application's transaction for a deadlock of any duration. So take the free tables without waiting,
@@ -103,12 +107,13 @@ def lock_tables(session: Session, watcher: Watcher, tables: list[str], until_s: 
             return True
         session.ask("ROLLBACK TO tables")
         first = list(dict.fromkeys((missed, *first)))
-        wait_s = min(2 * wait_s, _LONGEST_QUEUE_S, until_s - time.monotonic())
+        longest_s = _LONGEST_QUEUE_S if watcher.is_connected else _QUEUE_S
+        wait_s = min(2 * wait_s, longest_s, until_s - time.monotonic())
     session.ask("RELEASE tables")
     return False
 
 
-def _lock_rest(session: Session, watcher: Watcher, left: set[str], until_s: float) -> str | None:
+def _lock_rest(session: Session, watcher: DeadlockWatcher, left: set[str], until_s: float) -> str | None:
     """Return a table that is in the way, or None. Queue only for one that is in constant use."""
     queue_s = time.monotonic() + _QUEUE_S
     while left:
@@ -130,7 +135,7 @@ def _lock_free(session: Session, tables: list[str]) -> bool:
     return _is_granted(session, _request(session, tables, " NOWAIT"))
 
 
-def _queue(session: Session, watcher: Watcher, table: str) -> bool:
+def _queue(session: Session, watcher: DeadlockWatcher, table: str) -> bool:
     until_s = _request(session, [table])
     while time.monotonic() < until_s and not session.wire.answers_within(_WATCH_S):
         if watcher.ends_deadlock(session):

@@ -152,7 +152,7 @@ class Mover(Duty):
         if any(map(catalog.running_job, sessions)):
             raise PostgresError("a rebalance is running; see `appliance citus status`")
         from_s = began_s + request.cooldown_s
-        holds_reads = request.reads and self._lock_tables(sessions, group, request, began_s)
+        holds_reads = request.reads and self._lock_tables(sessions, group, request)
         for session in sessions:
             if not request.reads:
                 locks.begin(session, request.timeout_s)
@@ -163,11 +163,12 @@ class Mover(Duty):
             return "the coordinator holds reads and writes"
         return f"the coordinator holds writes{' only, because it could not lock the tables' if request.reads else ''}"
 
-    def _lock_tables(self, sessions: list[Session], group: int, request: AskHold, began_s: float) -> bool:
+    def _lock_tables(self, sessions: list[Session], group: int, request: AskHold) -> bool:
         if not sessions:
             return True
-        has_all, until_s = True, began_s + request.cooldown_s / 2
-        with closing(locks.Watcher(self.shared.config, sessions[0].database)) as watcher:
+        has_all = True
+        with closing(locks.DeadlockWatcher(self.shared.config, sessions[0].database)) as watcher:
+            until_s = time.monotonic() + request.cooldown_s / 2  # the watcher's login must not use up this time
             for session in sessions:
                 locks.begin(session, request.timeout_s)
                 has_all &= locks.lock_tables(session, watcher, catalog.tables_on(session, group), until_s)

@@ -166,7 +166,7 @@ def test_passwords_that_arrive_after_the_sites_promotion_are_discarded(begin):
 def request_for_hold(node, operation="op1", index=51):
     node.script(catalog, "running_job")
     node.script(catalog, "tables_on", ["orders"])
-    node.patch(locks, "Watcher", lambda *_: SimpleNamespace(close=lambda: None))
+    node.patch(locks, "DeadlockWatcher", lambda *_: SimpleNamespace(close=lambda: None))
     node.script(locks, "lock_tables", True)
     card = card_of(after(node.worker, replace(citus.SWITCHOVER, id=operation, target="pg1", epoch=5)), index, "")
     node.scheduler.service("link").watchers["group1"].note(card)
@@ -196,6 +196,29 @@ def test_held_statements_get_time_to_finish_before_the_next_hold(begin):
         answers.append(node.service._mover.ask(1, request_for_hold(node, operation, index)))
         node.run(3)
     assert [each.result(0) and each.result(0).held for each in answers] == [True, None, True]
+
+
+def test_a_slow_login_of_the_deadlock_watcher_leaves_a_hold_its_time_for_the_tables(begin):
+    node = begin(Citus)
+    logins = []
+    times_left = []
+
+    def log_in(*_):
+        logins.append(10.0)
+        return SimpleNamespace(close=lambda: None)
+
+    def lock_tables(_session, _watcher, _tables, until_s):
+        times_left.append(until_s - mover.time.monotonic())
+        return True
+
+    node.patch(mover, "time", SimpleNamespace(monotonic=lambda: sum(logins)))
+    node.finish()
+    request = request_for_hold(node)
+    node.patch(locks, "DeadlockWatcher", log_in)
+    node.patch(locks, "lock_tables", lock_tables)
+    node.service._mover.ask(1, request)
+    node.run()
+    assert times_left == [request.cooldown_s / 2]
 
 
 def test_a_request_that_the_coordinator_reaches_too_late_takes_no_locks(begin):
