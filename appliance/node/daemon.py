@@ -74,6 +74,7 @@ from appliance.node.membership.join_server import JoinServer
 from appliance.node.report_additions import ReportAdditions
 from appliance.node.routing.drain import SessionDrain
 from appliance.node.routing.router import Router
+from appliance.node.routing.targets import drain_timeout_s
 from appliance.node.routing.vip import VirtualIp
 from appliance.node.runtime.checked_replica import CheckedReplica
 from appliance.node.runtime.cluster_access import ClusterAccess
@@ -507,6 +508,7 @@ class _Node:
             pooler_paused=lambda: self._router.awaits_primary,
             hurried=lambda: self._signals.is_hurried() or bool(self._raft_events.failure),
             draining=lambda: not self._clients.drained(self._state()),
+            drain_timeout_s=lambda: drain_timeout_s(self._state(), self._config.pgbouncer),
         )
 
     def _close(self) -> None:

@@ -71,6 +71,7 @@ class Shutdown:
     hurried: Callable[[], bool]
     draining: Callable[[], bool] = lambda: False
     """starts the drain of this server's clients, and returns whether it still runs; it ends after drain_timeout"""
+    drain_timeout_s: Callable[[], float] = lambda: 0.0
     reports: dict[str, tuple[Report, float]] = field(default_factory=dict)
     """each member's last report, and when it was made; a new Raft leader has none at first"""
 
@@ -275,7 +276,8 @@ def _await_primary(node: Shutdown) -> None:
         report, made_s = node.reports[primary]
         return report if time.monotonic() - made_s <= BLOCKED_S and report.ending and report.running else None
 
-    node.wait(BLOCKED_S, lambda: not ending(), lambda: (report := ending()) is not None and progresses(report.activity))
+    limit_s = BLOCKED_S + node.drain_timeout_s()  # the primary reports no progress while it drains its clients
+    node.wait(limit_s, lambda: not ending(), lambda: (report := ending()) is not None and progresses(report.activity))
 
 
 def _release_lease(node: Shutdown) -> None:

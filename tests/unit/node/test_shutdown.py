@@ -85,10 +85,10 @@ class Node:
             self.rounds.pop(0)(self)
         time.sleep(0.005)
 
-    def end(self):
+    def end(self, drain_timeout_s=0.0):
         ending = Shutdown(
             "pg1", self.loop, self.replica, self.guard, self.notes, self.said, self.ask, self.go_on,
-            lambda: False, lambda: self.interrupts > 1,
+            lambda: False, lambda: self.interrupts > 1, drain_timeout_s=lambda: drain_timeout_s,
         )  # fmt: skip
         stop_everything(ending)
         return [event for event in self.story if event not in {"renews", "round"}]
@@ -208,6 +208,17 @@ def test_a_synchronous_standby_outlasts_the_primary_while_raft_leadership_change
     node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=seen)
 
     assert node.end() == ["primary down", "down", "job ends"]
+
+
+def test_a_synchronous_standby_outlasts_the_primarys_drain(tmp_path, monkeypatch):
+    monkeypatch.setattr(shutdown, "LEAVE_LIMIT_S", -1.0)
+    monkeypatch.setattr(shutdown, "BLOCKED_S", 0.5)
+    monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
+    rounds = [*[lambda node: None] * 150, primary_stops]
+    node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=rounds)
+    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=standby())
+
+    assert node.end(drain_timeout_s=25.0) == ["primary down", "down", "job ends"]
 
 
 def new_leader_without_reports(node):
