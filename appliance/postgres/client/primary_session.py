@@ -30,11 +30,14 @@ class PrimarySession:
     Not thread-safe. Every method but `close` raises PostgresError.
     """
 
-    def __init__(self, database: str, target: Mapping[str, str], options: Sequence[str]) -> None:
+    def __init__(
+        self, database: str, target: Mapping[str, str], options: Sequence[str], login_limit_s: float | None = None
+    ) -> None:
+        """`login_limit_s` limits the login and the first statement, each on its own."""
         self.database, given = database, {"user": SUPERUSER, "dbname": database, **target}
         given["options"] = " ".join(f"-c {each}" for each in (*_OPTIONS, *options))
-        self.wire = open_session(keywords(given), time.monotonic() + _CONNECT_LIMIT_S)
-        if self.ask(_IS_OPEN)[0][0] != "t":
+        self.wire = open_session(keywords(given), time.monotonic() + (login_limit_s or _CONNECT_LIMIT_S))
+        if self.ask(_IS_OPEN, limit_s=login_limit_s or LIMIT_S)[0][0] != "t":
             self.close()
             raise PostgresError("PostgreSQL is not an open primary")
 

@@ -9,7 +9,8 @@ from types import SimpleNamespace
 import psycopg
 import pytest
 
-from appliance.features.citus.runtime import locks
+from appliance.features.citus.runtime import catalog, locks
+from appliance.features.citus.runtime.mover import Mover
 from appliance.features.citus.runtime.session import APPLICATION, Session
 from tests.lab.host import wait_until
 
@@ -45,6 +46,55 @@ def test_a_hold_that_waits_for_a_table_gives_way_to_its_user(primary, monkeypatc
     monkeypatch.setattr(locks, "_QUEUE_S", 2.0)
     watcher = locks.DeadlockWatcher(config_of(primary), "postgres")
     assert hold_against(primary, watcher, "INSERT INTO accounts VALUES (1)") == TABLES
+
+
+def test_a_hold_gives_way_to_the_user_of_a_table_that_it_needs_later(primary, monkeypatch):
+    """The reader that it waits for may wait for that user on a worker, where the coordinator does not see it."""
+    monkeypatch.setattr(locks, "_QUEUE_S", 2.0)
+    for table in TABLES:
+        primary.sql(f"CREATE TABLE {table} (id int)")
+    waiting = "SELECT count(*) FROM pg_locks WHERE NOT granted"
+    with (
+        closing(locks.DeadlockWatcher(config_of(primary), "postgres")) as watcher,
+        closing(Session(config_of(primary), "postgres")) as session,
+        ThreadPoolExecutor() as pool,
+        psycopg.connect(host=primary.root, port=primary.port, user="postgres") as reader,
+        psycopg.connect(host=primary.root, port=primary.port, user="postgres") as writer,
+    ):
+        writer.execute("SET lock_timeout = '1s'")
+        reader.execute("TABLE accounts")
+        writer.execute("INSERT INTO entries VALUES (1)")
+        locks.begin(session, 60)
+        hold = pool.submit(locks.lock_tables, session, watcher, TABLES, time.monotonic() + 60)
+        wait_until(lambda: primary.value(waiting) == "1", 30, "the hold waits")
+        writer.execute("TABLE accounts")
+        writer.commit()
+        reader.commit()
+        assert hold.result()
+
+
+def test_a_hold_does_not_wait_for_its_watchers_slow_login(primary):
+    primary.sql("ALTER SYSTEM SET pre_auth_delay = 3")
+    with closing(Session(config_of(primary), "postgres")) as session:
+        session.ask("SELECT pg_reload_conf()")
+        wait_until(lambda: session.column("SHOW pre_auth_delay") == ["3s"], 30, "logins are slow")
+        assert not locks.DeadlockWatcher(config_of(primary), "postgres").is_connected
+
+
+def test_a_hold_lasts_in_one_database_while_it_waits_for_another(primary, monkeypatch):
+    """The function stands in for that of Citus, which waits for the group's writers."""
+    primary.sql("CREATE DATABASE second")
+    for database, seconds in (("postgres", 0), ("second", 1.5)):
+        with closing(Session(config_of(primary), database)) as session:
+            function = "pg_catalog.citus_pause_node_within_txn(int) RETURNS void"
+            session.ask(f"CREATE FUNCTION {function} LANGUAGE sql AS 'SELECT pg_sleep({seconds})'")
+    monkeypatch.setattr(catalog, "running_job", lambda session: None)
+    monkeypatch.setattr(catalog, "node_rows", lambda session: [SimpleNamespace(id=1, group=1, role="primary")])
+    mover = Mover(SimpleNamespace(config=config_of(primary)))
+    request = SimpleNamespace(reads=False, cooldown_s=30.0, timeout_s=1.0)
+    with closing(mover.sessions):
+        mover._take(SimpleNamespace(databases=("postgres", "second")), 1, request)
+        assert mover.sessions["postgres"].column("SHOW idle_in_transaction_session_timeout") == ["1s"]
 
 
 @pytest.mark.parametrize("fault", ["refused", "terminated"])

@@ -1,6 +1,8 @@
 """Take the locks that stop a group's statements at the coordinator."""
 
+import json
 import time
+from collections.abc import Mapping
 from contextlib import closing, suppress
 
 from appliance.config.model import NodeConfig
@@ -15,9 +17,14 @@ _QUEUE_S = 0.2
 _LONGEST_QUEUE_S = 0.8
 """Below deadlock_timeout, so that this node gives way before PostgreSQL aborts an application's transaction."""
 _WATCH_S = 0.005
-_GIVE_WAY = """
-SELECT pg_cancel_backend($1) FROM unnest(pg_blocking_pids($1)) AS blocker
-WHERE $1 = ANY (pg_blocking_pids(blocker)) LIMIT 1
+_LOGIN_S = 0.4
+"""The watcher's login must fit into the time that a worker waits beyond its cooldown."""
+_OIDS = "SELECT to_regclass(name)::oid, name FROM json_array_elements_text($1::json) AS name"
+_LOCKED_BY_WAITERS = """
+WITH locks AS MATERIALIZED (SELECT * FROM pg_locks)
+SELECT DISTINCT relation FROM locks JOIN pg_database AS d ON d.oid = database AND datname = $2
+WHERE locktype = 'relation' AND granted
+  AND pid IN (SELECT pid FROM locks WHERE NOT granted AND $1::int = ANY (pg_blocking_pids(pid)))
 """
 _IN_USE = """
 SELECT relation::regclass::text, bool_or(pid IN (
@@ -59,7 +66,7 @@ def forced(shared: Shared, session: Session, sql: str, *parameters: object, from
 
 
 class DeadlockWatcher:
-    """A second session, which ends another's wait for a table if one of its users waits for that session.
+    """A second session, which ends another's wait if a user of any table that it needs waits for that session.
 
     If it cannot connect or fails, only `lock_timeout` ends the wait, which then stays short.
     """
@@ -67,18 +74,25 @@ class DeadlockWatcher:
     def __init__(self, config: NodeConfig, database: str) -> None:
         self._session: Session | None = None
         with suppress(PostgresError):
-            self._session = Session(config, database)
+            self._session = Session(config, database, _LOGIN_S)
 
     @property
     def is_connected(self) -> bool:
         return self._session is not None
 
-    def ends_deadlock(self, waiter: Session) -> bool:
+    def end_wait(self, waiter: Session, tables: Mapping[str, str]) -> str | None:
+        """Return the table that is in the way, or None if the wait goes on. `tables` has the names by OID."""
+        if self._session is None:
+            return None
+        pid = waiter.wire.backend_pid
         try:
-            return bool(self._session and self._session.ask(_GIVE_WAY, waiter.wire.backend_pid, limit_s=_QUEUE_S))
+            locked = self._session.column(_LOCKED_BY_WAITERS, pid, waiter.database, limit_s=_QUEUE_S)
+            if (table := min((tables[oid] for oid in locked if oid in tables), default=None)) is not None:
+                self._session.ask("SELECT pg_cancel_backend($1::int)", pid, limit_s=_QUEUE_S)
         except PostgresError:
             self.close()
-            return False
+            return None
+        return table
 
     def close(self) -> None:
         if self._session is not None:
@@ -93,14 +107,15 @@ def lock_tables(session: Session, watcher: DeadlockWatcher, tables: list[str], u
     and start again with a table whose user turns out to wait for this session.
     """
     session.ask("SAVEPOINT tables")
+    by_oid = {row[0]: row[1] for row in session.ask(_OIDS, json.dumps(tables))}
     first: list[str] = []
     wait_s = _QUEUE_S
     while time.monotonic() < until_s:
         session.ask("SET LOCAL citus.enable_ddl_propagation = off")
         session.ask("SET LOCAL log_min_messages = fatal")
         session.set_local("lock_timeout", wait_s)
-        missed = next((name for name in first if not _queue(session, watcher, name)), None)
-        if (missed := missed or _lock_rest(session, watcher, {*tables} - {*first}, until_s)) is None:
+        missed = next(filter(None, (_queue(session, watcher, by_oid, name) for name in first)), None)
+        if (missed := missed or _lock_rest(session, watcher, by_oid, {*tables} - {*first}, until_s)) is None:
             session.ask("RESET citus.enable_ddl_propagation")
             session.ask("RESET log_min_messages")
             session.ask("RELEASE tables")
@@ -113,7 +128,9 @@ def lock_tables(session: Session, watcher: DeadlockWatcher, tables: list[str], u
     return False
 
 
-def _lock_rest(session: Session, watcher: DeadlockWatcher, left: set[str], until_s: float) -> str | None:
+def _lock_rest(
+    session: Session, watcher: DeadlockWatcher, by_oid: Mapping[str, str], left: set[str], until_s: float
+) -> str | None:
     """Return a table that is in the way, or None. Queue only for one that is in constant use."""
     queue_s = time.monotonic() + _QUEUE_S
     while left:
@@ -124,10 +141,10 @@ def _lock_rest(session: Session, watcher: DeadlockWatcher, left: set[str], until
             left -= free
         elif time.monotonic() < queue_s:
             time.sleep(_QUEUE_S / 40)
-        elif _queue(session, watcher, name := min(used or left)):
-            left.remove(name)
+        elif missed := _queue(session, watcher, by_oid, name := min(used or left)):
+            return missed
         else:
-            return name
+            left.remove(name)
     return None
 
 
@@ -135,12 +152,13 @@ def _lock_free(session: Session, tables: list[str]) -> bool:
     return _is_granted(session, _request(session, tables, " NOWAIT"))
 
 
-def _queue(session: Session, watcher: DeadlockWatcher, table: str) -> bool:
+def _queue(session: Session, watcher: DeadlockWatcher, by_oid: Mapping[str, str], table: str) -> str | None:
+    """Wait for a table. Return None once it is locked, and otherwise the table that is in the way."""
     until_s = _request(session, [table])
-    while time.monotonic() < until_s and not session.wire.answers_within(_WATCH_S):
-        if watcher.ends_deadlock(session):
-            break
-    return _is_granted(session, until_s)
+    in_the_way = None
+    while not in_the_way and time.monotonic() < until_s and not session.wire.answers_within(_WATCH_S):
+        in_the_way = watcher.end_wait(session, by_oid)
+    return None if _is_granted(session, until_s) else in_the_way or table
 
 
 def _request(session: Session, tables: list[str], option: str = "") -> float:

@@ -155,10 +155,12 @@ class Mover(Duty):
         holds_reads = request.reads and self._lock_tables(sessions, group, request)
         for session in sessions:
             if not request.reads:
-                locks.begin(session, request.timeout_s)
+                _begin(session, request)
             for row in rows_of(catalog.node_rows(session), group, "primary"):
                 pause = "SELECT citus_pause_node_within_txn($1)"
                 locks.forced(self.shared, session, pause, row.id, from_s=from_s, until_s=from_s + HOLD_GRACE_S / 2)
+        for session in sessions:  # this fails if one has ended meanwhile
+            session.set_local("idle_in_transaction_session_timeout", request.timeout_s)
         if holds_reads:
             return "the coordinator holds reads and writes"
         return f"the coordinator holds writes{' only, because it could not lock the tables' if request.reads else ''}"
@@ -170,9 +172,16 @@ class Mover(Duty):
         with closing(locks.DeadlockWatcher(self.shared.config, sessions[0].database)) as watcher:
             until_s = time.monotonic() + request.cooldown_s / 2  # the watcher's login must not use up this time
             for session in sessions:
-                locks.begin(session, request.timeout_s)
+                _begin(session, request)
                 has_all &= locks.lock_tables(session, watcher, catalog.tables_on(session, group), until_s)
+            if not watcher.is_connected:
+                self.shared.events.emit("citus.hold_unwatched", "warning", group=group)
         return has_all
+
+
+def _begin(session: Session, request: AskHold) -> None:
+    """The session is idle while the other databases wait for their locks."""
+    locks.begin(session, request.cooldown_s + HOLD_GRACE_S + request.timeout_s)
 
 
 def _epochs(now: Round, but: int) -> dict[int, int]:

@@ -22,9 +22,9 @@ SELECT set_config('citus.log_remote_commands', $1, false), set_config('client_mi
 
 
 class Session(PrimarySession):
-    def __init__(self, config: NodeConfig, database: str, **target: str) -> None:
+    def __init__(self, config: NodeConfig, database: str, login_limit_s: float | None = None, /, **target: str) -> None:
         local = {"host": str(config.postgresql.socket_dir), "port": str(config.postgresql.port)}
-        super().__init__(database, {**local, "application_name": APPLICATION, **target}, _OPTIONS)
+        super().__init__(database, {**local, "application_name": APPLICATION, **target}, _OPTIONS, login_limit_s)
 
     def ask_long(self, sql: str, *parameters: object, stall_s: float = LIMIT_S) -> list[list[str]]:
         """Run a statement while it progresses. Citus sends a notice for each command that it gives another group."""
