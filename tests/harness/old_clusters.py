@@ -419,7 +419,14 @@ class RepmgrCluster(PlainCluster):
             consistent = self.repmgr(self["n1"], "cluster", "show").returncode == 0
             return len(rows) == len(self.nodes) and running and consistent and len(self.streaming()) == 2
 
+        def monitors_primary(node):
+            """repmgrd exits if the primary is lost before it has noticed its new upstream."""
+            sql = "SELECT repmgr.get_upstream_node_id() = node_id FROM repmgr.nodes WHERE type = 'primary'"
+            return node.order(sql, "repmgr")
+
         self.wait_until(healthy, 60, "repmgr is healthy and not paused")
+        standbys = [node for node in self.servers if node is not self.primary()]
+        self.wait_until(lambda: all(monitors_primary(each) == [(True,)] for each in standbys), 60, "repmgrd follows")
         return self.primary()
 
 

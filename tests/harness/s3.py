@@ -1,5 +1,6 @@
 """A real S3 server on loopback, optionally as far away as a cloud's."""
 
+import http.client
 import json
 import queue
 import socket
@@ -8,7 +9,7 @@ import subprocess
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 
 from tests.harness.certificates import Certificates
@@ -43,6 +44,9 @@ def s3_server(parent: Path, round_trip_s: float = 0.0) -> Iterator[dict[str, str
                 time.sleep(0.1)
             shell = [weed, "shell", f"-master=127.0.0.1:{ports[0]}.{ports[4]}"]
             subprocess.run(shell, input=b"s3.bucket.create -name tested", capture_output=True, timeout=60, check=True)
+            while not _stores(ports[2]):
+                assert time.monotonic() < until_s, (home / "log").read_text()[-2000:]
+                time.sleep(0.1)
             with delayed(ports[3], round_trip_s) if round_trip_s else nullcontext(ports[3]) as port:
                 yield {"endpoint": f"localhost:{port}", "bucket": "tested", "uri_style": "path", "ca_file": str(tls.ca)}
         finally:
@@ -52,6 +56,18 @@ def s3_server(parent: Path, round_trip_s: float = 0.0) -> Iterator[dict[str, str
 def _listens(port: int) -> bool:
     with socket.socket() as client:
         return client.connect_ex(("127.0.0.1", port)) == 0
+
+
+def _stores(filer_port: int) -> bool:
+    """The first write creates the bucket's volumes, which can take longer than a node's check of a repository waits."""
+    with closing(http.client.HTTPConnection("127.0.0.1", filer_port, timeout=_START_LIMIT_S)) as filer:
+        for method, body in (("PUT", bytes(1 << 16)), ("DELETE", None)):
+            filer.request(method, "/buckets/tested/first", body)
+            with filer.getresponse() as response:
+                response.read()
+                if response.status >= 300:
+                    return False
+    return True
 
 
 @contextmanager

@@ -96,23 +96,29 @@ def test_a_check_fails_if_the_only_backup_has_lost_its_files(cluster):
     assert "no backup can be restored" in run(node, "backup", "check", code=4)
 
 
+HARMS = {
+    "missing": lambda full: shutil.rmtree(full / "bundle"),
+    "truncated": lambda full: os.truncate(full / "bundle/1", 1000),
+    "corrupt": lambda full: overwrite(full / "bundle/1"),
+    "manifest": lambda full: [overwrite(file) for file in full.glob("backup.manifest*")],
+}
+
+
+@pytest.mark.parametrize("harm", HARMS)
 @pytest.mark.parametrize("encrypted", [False, True])
-def test_a_check_finds_missing_truncated_and_corrupt_files_and_a_full_backup_follows(cluster, encrypted):
+def test_a_check_finds_missing_truncated_and_corrupt_files_and_a_full_backup_follows(cluster, encrypted, harm):
     node, folder = start(cluster, encrypted=encrypted)
     run(node, "backup", "now")
     assert "every file was read" in run(settled(cluster), "backup", "check")
     assert damaged(node) == {}
-    for harm in (
-        lambda full: shutil.rmtree(full / "bundle"),
-        lambda full: os.truncate(full / "bundle/1", 1000),
-        lambda full: overwrite(full / "bundle/1"),
-        lambda full: [overwrite(file) for file in full.glob("backup.manifest*")],
-    ):
+    for is_repeated in (False, True):
         before = labels(folder)
-        harm(folder / before[-1][:16])
+        HARMS[harm](folder / before[-1][:16])
         failed = run(node, "backup", "check", code=4)
         assert f"{before[-1]} is damaged" in failed
         assert "no backup can be restored" in failed
+        if is_repeated:  # the cluster now pauses its own backups, but not an operator's
+            run(node, "backup", "now", "--full")
         settled(cluster)
         assert (sorted(damaged(node)), labels(folder)[-1][-1]) == (before, "F")
     run(node, "backup", "check")
