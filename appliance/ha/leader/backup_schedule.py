@@ -1,6 +1,7 @@
 """The Raft leader's rules for backups and drills: when one starts, and on which member."""
 
 import hashlib
+from itertools import takewhile
 
 from appliance.cluster.backup.commands import BeginRepositoryTask, BeginTask, EndTask, NameSecondStanza, NameStanza
 from appliance.cluster.backup.policy import BackupPolicy
@@ -65,12 +66,14 @@ def _due_in(now: Situation, backups: Backups) -> Plan | None:
 def _repeats_in_vain(now: Situation, backups: Backups, task: Task, reason: str, *, second: bool) -> bool:
     """Pause an unscheduled backup if earlier ones have succeeded without removing its reason, which `status` reports.
 
-    Otherwise they would run back to back, and their retention would expire the older backups.
+    Otherwise they would run back to back, and their retention would expire the older backups. A scheduled backup
+    starts the count again, so that separate incidents do not add up.
     """
     if task.due_s or backups.last_backup is None or not backups.last_backup.ok:
         return False
-    earlier = [each for each in now.state.operations if each.reason == _in_repository(reason, second=second)]
-    repeats = sum(each.kind is OperationKind.BACKUP and each.phase is Phase.DONE for each in earlier) - 1
+    done = (each for each in now.state.operations if each.kind is OperationKind.BACKUP and each.phase is Phase.DONE)
+    since_scheduled = takewhile(lambda each: not (each.task and each.task.due_s), reversed(list(done)))
+    repeats = sum(each.reason == _in_repository(reason, second=second) for each in since_scheduled) - 1
     if repeats < 1 or backups.retry is not None:
         return False
     pause_s: float = min(_FIRST_RETRY_S * 4 ** min(repeats, 10), _LONGEST_RETRY_S)

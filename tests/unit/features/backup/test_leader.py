@@ -128,6 +128,15 @@ def test_backups_that_succeed_without_closing_the_gap_are_repeated_ever_more_rar
     assert started_s == [0, 10, 70, 310, 1270]
 
 
+def test_a_gap_after_each_nightly_backup_is_always_closed_at_once():
+    present = enabled(catalog=replace(CATALOG, gaps=(Gap(LSN, 2 * LSN),)))
+    for day in range(1, 8):
+        for later_s, reason in ((day * DAY_S, "scheduled"), (day * DAY_S + 1, "the WAL archive has a gap")):
+            (begin,) = planned(present, later_s=later_s)
+            assert (begin.kind, begin.order.reason) == (OperationKind.BACKUP, reason)
+            present = after(present, begin, EndTask(begin.id, Attempt(True, NOW_S + later_s, 1.0, "")))
+
+
 @pytest.mark.parametrize(("failures", "pause_s"), [(1, 15), (2, 30), (8, 1920), (9, 3600), (5000, 3600)])
 def test_a_retry_backs_off(failures, pause_s):
     failed = enabled(failures=failures, retry=Task("pg3", key="k"), last_backup=replace(PASSED, ok=False))
