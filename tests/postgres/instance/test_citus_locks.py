@@ -73,6 +73,23 @@ def test_a_hold_gives_way_to_the_user_of_a_table_that_it_needs_later(primary, mo
         assert hold.result()
 
 
+def test_a_hold_locks_any_name_in_a_database_without_an_encoding(primary):
+    primary.sql("CREATE DATABASE bytes TEMPLATE template0 ENCODING 'SQL_ASCII' LOCALE 'C'")
+    table = 'public."aufträge \\ $1"'
+    with (
+        closing(Session(config_of(primary), "bytes")) as session,
+        closing(locks.DeadlockWatcher(config_of(primary), "bytes")) as watcher,
+    ):
+        session.ask(f"CREATE TABLE {table} (id int)")
+        locks.begin(session, 60)
+        assert locks.lock_tables(session, watcher, [table], time.monotonic() + 60)
+
+
+def test_the_watcher_looks_for_waiters_once_however_many_locks_there_are(primary):
+    plan = primary.sql(f"EXPLAIN {locks._LOCKED_BY_WAITERS}", "1", "postgres")
+    assert any("InitPlan" in line for (line,) in plan)
+
+
 def test_a_hold_does_not_wait_for_its_watchers_slow_login(primary):
     primary.sql("ALTER SYSTEM SET pre_auth_delay = 3")
     with closing(Session(config_of(primary), "postgres")) as session:

@@ -24,8 +24,9 @@ _LOCKED_BY_WAITERS = """
 WITH locks AS MATERIALIZED (SELECT * FROM pg_locks)
 SELECT DISTINCT relation FROM locks JOIN pg_database AS d ON d.oid = database AND datname = $2
 WHERE locktype = 'relation' AND granted
-  AND pid IN (SELECT pid FROM locks WHERE NOT granted AND $1::int = ANY (pg_blocking_pids(pid)))
+  AND pid = ANY (ARRAY(SELECT pid FROM locks WHERE NOT granted AND $1::int = ANY (pg_blocking_pids(pid))))
 """
+"""The array is computed once. As a join, the subquery would run again for every lock."""
 _IN_USE = """
 SELECT relation::regclass::text, bool_or(pid IN (
   SELECT pid FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY (pg_blocking_pids(pid))))
@@ -107,7 +108,8 @@ def lock_tables(session: Session, watcher: DeadlockWatcher, tables: list[str], u
     and start again with a table whose user turns out to wait for this session.
     """
     session.ask("SAVEPOINT tables")
-    by_oid = {row[0]: row[1] for row in session.ask(_OIDS, json.dumps(tables))}
+    names = json.dumps(tables, ensure_ascii=False)  # a SQL_ASCII database refuses Unicode escapes
+    by_oid = {row[0]: row[1] for row in session.ask(_OIDS, names)}
     first: list[str] = []
     wait_s = _QUEUE_S
     while time.monotonic() < until_s:
