@@ -508,7 +508,7 @@ class _Node:
             pooler_paused=lambda: self._router.awaits_primary,
             hurried=lambda: self._signals.is_hurried() or bool(self._raft_events.failure),
             draining=lambda: not self._clients.drained(self._state()),
-            drain_timeout_s=lambda: drain_timeout_s(self._state(), self._config.pgbouncer),
+            drain_timeout_s=lambda: max(drain_timeout_s(self._state(), own) for own in (self._config.pgbouncer, None)),
         )
 
     def _close(self) -> None:
