@@ -18,6 +18,8 @@ _FIRST_RETRY_S = 15.0
 _LONGEST_RETRY_S = 3600.0
 _INVALID_PAGES_RETRY_S = 6 * 3600.0
 """Each attempt stores another damaged backup until an operator repairs the database."""
+_PLANNED_KEYS = ("full-", "incremental-", "request-")
+"""How the keys of scheduled and requested backups begin. A retry keeps the key."""
 
 
 def name_stanza(now: Situation) -> Plan | None:
@@ -66,14 +68,14 @@ def _due_in(now: Situation, backups: Backups) -> Plan | None:
 def _repeats_in_vain(now: Situation, backups: Backups, task: Task, reason: str, *, second: bool) -> bool:
     """Pause an unscheduled backup if earlier ones have succeeded without removing its reason, which `status` reports.
 
-    Otherwise they would run back to back, and their retention would expire the older backups. A scheduled backup
-    starts the count again, so that separate incidents do not add up.
+    Otherwise they would run back to back, and their retention would expire the older backups. A scheduled or
+    requested backup starts the count again, so that separate incidents do not add up.
     """
     if task.due_s or backups.last_backup is None or not backups.last_backup.ok:
         return False
     done = (each for each in now.state.operations if each.kind is OperationKind.BACKUP and each.phase is Phase.DONE)
-    since_scheduled = takewhile(lambda each: not (each.task and each.task.due_s), reversed(list(done)))
-    repeats = sum(each.reason == _in_repository(reason, second=second) for each in since_scheduled) - 1
+    latest = takewhile(lambda each: not (each.task and each.task.key.startswith(_PLANNED_KEYS)), reversed(list(done)))
+    repeats = sum(each.reason == _in_repository(reason, second=second) for each in latest) - 1
     if repeats < 1 or backups.retry is not None:
         return False
     pause_s: float = min(_FIRST_RETRY_S * 4 ** min(repeats, 10), _LONGEST_RETRY_S)

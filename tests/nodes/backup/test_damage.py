@@ -111,14 +111,12 @@ def test_a_check_finds_missing_truncated_and_corrupt_files_and_a_full_backup_fol
     run(node, "backup", "now")
     assert "every file was read" in run(settled(cluster), "backup", "check")
     assert damaged(node) == {}
-    for is_repeated in (False, True):
+    for _ in range(2):  # a third backup for the same reason would be paused
         before = labels(folder)
         HARMS[harm](folder / before[-1][:16])
         failed = run(node, "backup", "check", code=4)
         assert f"{before[-1]} is damaged" in failed
         assert "no backup can be restored" in failed
-        if is_repeated:  # the cluster now pauses its own backups, but not an operator's
-            run(node, "backup", "now", "--full")
         settled(cluster)
         assert (sorted(damaged(node)), labels(folder)[-1][-1]) == (before, "F")
     run(node, "backup", "check")

@@ -128,6 +128,16 @@ def test_backups_that_succeed_without_closing_the_gap_are_repeated_ever_more_rar
     assert started_s == [0, 10, 70, 310, 1270]
 
 
+@pytest.mark.parametrize("key", ["request-1", "incremental-1"], ids=["requested", "retry of a scheduled one"])
+def test_another_backup_between_two_gaps_ends_their_pause(key):
+    present = enabled(catalog=replace(CATALOG, gaps=(Gap(LSN, 2 * LSN),)))
+    for number in range(7):
+        present = after(present, backup(f"b{number}", key=key), EndTask(f"b{number}", PASSED))
+        (begin,) = planned(present, later_s=number)
+        present = after(present, begin, EndTask(begin.id, PASSED))
+        assert begin.order.reason == "the WAL archive has a gap"
+
+
 def test_a_gap_after_each_nightly_backup_is_always_closed_at_once():
     present = enabled(catalog=replace(CATALOG, gaps=(Gap(LSN, 2 * LSN),)))
     for day in range(1, 8):
