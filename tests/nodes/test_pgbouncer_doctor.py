@@ -37,7 +37,7 @@ def test_a_member_compares_only_the_packaged_program_with_apt(monkeypatch):
             replace(program)
             replaced = findings(cluster, "n1")
     assert "prepared" in packaged
-    assert packaged["advisories"]["severity"] == ("advice" if "Inst pgbouncer" in upgrades else "ok")
+    assert packaged["advisories"]["severity"] == ("advice" if "Inst pgbouncer" in upgrades else "ok"), packaged
     assert "cannot be checked" in copied["advisories"]["detail"]
     assert "has since been replaced" in replaced["advisories"]["detail"]
 
