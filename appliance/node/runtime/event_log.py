@@ -30,6 +30,7 @@ CATALOGUE = frozenset(
         "citus.failed",
         "citus.hold_ended",
         "citus.hold_started",
+        "citus.hold_unwatched",
         "citus.recovered",
         "citus.point",
         "joint.refused",

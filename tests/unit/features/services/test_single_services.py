@@ -166,7 +166,7 @@ def test_passwords_that_arrive_after_the_sites_promotion_are_discarded(begin):
 def request_for_hold(node, operation="op1", index=51):
     node.script(catalog, "running_job")
     node.script(catalog, "tables_on", ["orders"])
-    node.patch(locks, "DeadlockWatcher", lambda *_: SimpleNamespace(close=lambda: None))
+    node.patch(locks, "DeadlockWatcher", lambda *_: SimpleNamespace(is_connected=True, close=lambda: None))
     node.script(locks, "lock_tables", True)
     card = card_of(after(node.worker, replace(citus.SWITCHOVER, id=operation, target="pg1", epoch=5)), index, "")
     node.scheduler.service("link").watchers["group1"].note(card)
@@ -181,7 +181,7 @@ def test_the_coordinator_holds_statements_until_the_rows_follow_or_it_loses_its_
     answer = node.service._mover.ask(1, request_for_hold(node))
     node.run()
     assert answer.result(0) == HoldSeen("op1", True, "the coordinator holds reads and writes")
-    assert "citus.hold_ended" not in dict(node.events)
+    assert dict(node.events).keys().isdisjoint({"citus.hold_ended", "citus.hold_unwatched"})
     node.elect("pg2") if outcome == "failed" else node.worker_has("pg1", "pg2", 6)
     node.run()
     assert dict(node.events)["citus.hold_ended"]["outcome"] == outcome
@@ -205,7 +205,7 @@ def test_a_slow_login_of_the_deadlock_watcher_leaves_a_hold_its_time_for_the_tab
 
     def log_in(*_):
         logins.append(10.0)
-        return SimpleNamespace(close=lambda: None)
+        return SimpleNamespace(is_connected=True, close=lambda: None)
 
     def lock_tables(_session, _watcher, _tables, until_s):
         times_left.append(until_s - mover.time.monotonic())
@@ -219,6 +219,17 @@ def test_a_slow_login_of_the_deadlock_watcher_leaves_a_hold_its_time_for_the_tab
     node.service._mover.ask(1, request)
     node.run()
     assert times_left == [request.cooldown_s / 2]
+
+
+def test_a_hold_without_its_deadlock_watcher_is_taken_and_logged(begin):
+    node = begin(Citus)
+    node.finish()
+    request = request_for_hold(node)
+    node.patch(locks, "DeadlockWatcher", lambda *_: SimpleNamespace(is_connected=False, close=lambda: None))
+    answer = node.service._mover.ask(1, request)
+    node.run()
+    assert answer.result(0).held
+    assert dict(node.events)["citus.hold_unwatched"] == {"group": 1}
 
 
 def test_a_request_that_the_coordinator_reaches_too_late_takes_no_locks(begin):
