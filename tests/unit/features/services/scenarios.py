@@ -338,7 +338,8 @@ class Citus(Scenario):
                 updated.clear()
                 self.act("COMMIT")
 
-        return SimpleNamespace(database="app", ask=ask, close=updated.clear, wire=SimpleNamespace(closed=False))
+        wire = SimpleNamespace(closed=False)
+        return SimpleNamespace(database="app", ask=ask, set_local=lambda *_: None, close=updated.clear, wire=wire)
 
     @property
     def hosts(self):
