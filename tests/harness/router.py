@@ -164,6 +164,7 @@ class Clients:
     def _wait(self):
         self._enter()
         with closing(psycopg.connect(self._dsn, autocommit=True)) as connection:
+            connection.execute("SELECT 1")  # a pooler assigns a server connection only for the first statement
             self._connected.release()
             self._over.wait()
             try:
