@@ -47,6 +47,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from appliance.postgres.util.errors import PostgresError
 from tests.bench.activity import activity
 from tests.bench.admission import admission
 from tests.bench.adopt import adopt
@@ -90,6 +91,7 @@ from tests.bench.tune import tune
 from tests.bench.upgrade import upgrade
 from tests.bench.zones import zones, zones_load
 from tests.harness.cluster import Cluster
+from tests.harness.commit_wait import build_all, server_directories
 from tests.harness.network import Network
 from tests.harness.sweeper import REPOSITORY
 from tests.raft import measure as raft
@@ -303,6 +305,10 @@ def main() -> int:
         parser.error(f"--compare: {options.compare} is not a Python interpreter")
     for package in ("appliance", "raft"):  # as in an installation; otherwise every process may have to compile them
         compileall.compile_dir(REPOSITORY / package, quiet=1)
+    try:
+        build_all(server_directories())
+    except (OSError, PostgresError) as error:
+        parser.error(f"clusters are measured with the PostgreSQL modules, which cannot be built: {error}")
     missed = False
     for result in _chosen(options):
         missed |= result.missed

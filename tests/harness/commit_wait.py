@@ -21,11 +21,15 @@ DIRECTORY = Path(sys.prefix, "commit-wait")
 
 def environment():
     """Return the variable by which nodes find the modules. The tests of the module fail if it cannot be built."""
+    _try_to_build(server_directories())
+    return {VARIABLE: str(DIRECTORY)}
+
+
+def server_directories():
     named = f"{os.environ.get(servers.VARIABLE, '')}:{os.environ.get(servers.CITUS, '')}".split(":")
     installed = (each.with_name("bin") for each in sorted(Path(sys.prefix).glob("postgresql-*/complete")))
     newest = (each.parent / f"usr/lib/postgresql/{servers.NEWEST}/bin" for each in CACHE.glob("newest-postgres/built"))
-    _try_to_build((*map(Path, filter(None, named)), *installed, None, *newest))
-    return {VARIABLE: str(DIRECTORY)}
+    return (*map(Path, filter(None, named)), *installed, None, *newest)
 
 
 @cache
