@@ -18,8 +18,7 @@ _FIRST_RETRY_S = 15.0
 _LONGEST_RETRY_S = 3600.0
 _INVALID_PAGES_RETRY_S = 6 * 3600.0
 """Each attempt stores another damaged backup until an operator repairs the database."""
-_PLANNED_KEYS = ("full-", "incremental-", "request-")
-"""How the keys of scheduled and requested backups begin. A retry keeps the key."""
+_IN_SECOND = " in the second repository"
 
 
 def name_stanza(now: Situation) -> Plan | None:
@@ -69,12 +68,12 @@ def _repeats_in_vain(now: Situation, backups: Backups, task: Task, reason: str, 
     """Pause an unscheduled backup if earlier ones have succeeded without removing its reason, which `status` reports.
 
     Otherwise they would run back to back, and their retention would expire the older backups. A scheduled or
-    requested backup starts the count again, so that separate incidents do not add up.
+    requested backup in the same repository starts the count again, so that separate incidents do not add up.
     """
     if task.due_s or backups.last_backup is None or not backups.last_backup.ok:
         return False
     done = (each for each in now.state.operations if each.kind is OperationKind.BACKUP and each.phase is Phase.DONE)
-    latest = takewhile(lambda each: not (each.task and each.task.key.startswith(_PLANNED_KEYS)), reversed(list(done)))
+    latest = takewhile(lambda each: not _was_planned(each, second=second), reversed(list(done)))
     repeats = sum(each.reason == _in_repository(reason, second=second) for each in latest) - 1
     if repeats < 1 or backups.retry is not None:
         return False
@@ -82,8 +81,21 @@ def _repeats_in_vain(now: Situation, backups: Backups, task: Task, reason: str, 
     return abs(now.wall_s - backups.last_backup.ended_s) < pause_s
 
 
+def _was_planned(backup: Operation, *, second: bool) -> bool:
+    """Return whether it was scheduled or requested for that repository. A retry keeps the key."""
+    key = backup.task.key if backup.task else ""
+    if key.startswith(("full-", "incremental-")):
+        return backup.reason.endswith(_IN_SECOND) == second
+    return key.startswith(request_key("", second=second))
+
+
+def request_key(name: str, *, second: bool) -> str:
+    """The key names the repository, because the reason of a request is the user's text."""
+    return f"second-request-{name}" if second else f"request-{name}"
+
+
 def _in_repository(reason: str, *, second: bool) -> str:
-    return f"{reason} in the second repository" if second else reason
+    return reason + _IN_SECOND if second else reason
 
 
 def _delays_backups(now: Situation, operation: Operation) -> bool:

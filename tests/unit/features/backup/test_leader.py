@@ -18,9 +18,9 @@ from appliance.cluster.commands import (
     SetTags,
 )
 from appliance.cluster.config import read_policy
-from appliance.cluster.records import OperationKind, Phase
+from appliance.cluster.records import OperationKind, Order, Phase
 from appliance.cluster.values import ASYNCHRONOUS, Vote
-from appliance.ha.leader.backup_schedule import LOST_S
+from appliance.ha.leader.backup_schedule import LOST_S, begin_task, request_key
 from appliance.ha.leader.plan import plan
 from appliance.ha.leader.restore import _STOP_LIMIT_S as STOP_LIMIT_S
 from appliance.ha.model.archiving import Archived
@@ -136,6 +136,26 @@ def test_another_backup_between_two_gaps_ends_their_pause(key):
         (begin,) = planned(present, later_s=number)
         present = after(present, begin, EndTask(begin.id, PASSED))
         assert begin.order.reason == "the WAL archive has a gap"
+
+
+@pytest.mark.parametrize("is_requested", [False, True], ids=["scheduled", "requested"])
+@pytest.mark.parametrize("backup_in_second", [False, True])
+@pytest.mark.parametrize("gap_in_second", [False, True])
+def test_only_a_backup_in_the_same_repository_ends_the_pause(gap_in_second, backup_in_second, is_requested):
+    whole = enabled().backups
+    broken = replace(whole, catalog=replace(CATALOG, gaps=(Gap(LSN, 2 * LSN),)))
+    first, second = (whole, broken) if gap_in_second else (broken, whole)
+    present = replace(enabled(), format=6, backups=replace(first, second=second))
+    for number in range(2):
+        (begin,) = planned(present, later_s=number)
+        present = after(present, begin, EndTask(begin.id, PASSED))
+    assert planned(present, later_s=2) == ()
+
+    key = request_key("b", second=backup_in_second) if is_requested else "incremental-1"
+    reason = "scheduled in the second repository" if backup_in_second and not is_requested else "scheduled"
+    other = begin_task("b", OperationKind.BACKUP, Task(key=key), Order("", reason, AT), second=backup_in_second)
+    present = after(present, other, EndTask("b", PASSED))
+    assert bool(planned(present, later_s=2)) == (backup_in_second == gap_in_second)
 
 
 def test_a_gap_after_each_nightly_backup_is_always_closed_at_once():
