@@ -62,4 +62,5 @@ def checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
     for spot in load.blind_spots:
         yield CHECK, False, spot.message, spot.hint
     if not load.blind_spots:
-        yield CHECK, True, "PostgreSQL's log and statistics show what the application findings need", ""
+        detail = "PostgreSQL's log and statistics show what the application findings need"
+        yield CHECK, True, detail, "run `appliance doctor` again after a change of the logging settings"
