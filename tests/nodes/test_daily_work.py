@@ -120,7 +120,10 @@ def test_a_damaged_directory_is_replaced_by_a_copy_of_the_standby_that_is_named(
 def test_the_higher_failover_priority_wins_and_zero_never_does(cluster):
     old, (plain, preferred) = cluster.primary(), cluster.standbys()
     with tagged(cluster, preferred, failover_priority=2):
-        assert old.command("members", "tag", preferred.name, "nofailover=true", "--yes").returncode == 4
+        with tagged(cluster, preferred, nofailover=True):
+            refused = old.command("switchover", "--to", preferred.name, "--yes")
+            assert (refused.returncode, "candidate.nofailover" in refused.stdout + refused.stderr) == (4, True)
+        cluster.wait_whole()
         do(old, "switchover")
         assert cluster.wait_whole() is preferred
     never, other = sorted((old, plain), key=lambda node: node.name)
@@ -137,7 +140,8 @@ def test_the_higher_sync_priority_is_waited_for_and_zero_never(cluster):
         waits_for(cluster, second)
     with tagged(cluster, first, sync_priority=2), configured(cluster, {"synchronous_mode": "on"}):
         waits_for(cluster, first)
-        assert first.command("members", "tag", first.name, "nosync=true", "--yes").returncode == 4
+        with tagged(cluster, first, nosync=True):
+            waits_for(cluster, second)
     cluster.wait_whole()
 
 
@@ -176,7 +180,7 @@ def test_doctor_looks_at_every_host_and_tells_of_drift(cluster):
     finally:
         standby.order("ALTER SYSTEM RESET random_page_cost")
     assert found[standby.name, "config.drift"]["severity"] == "advice"
-    assert all(finding["remedy"] for finding in found.values())
+    assert [finding for finding in found.values() if not finding["remedy"]] == []
     for node in cluster:
         assert {found[node.name, f"host.{what}"]["severity"] for what in ("time", "ports", "certificate", "slots")} == {
             "ok"

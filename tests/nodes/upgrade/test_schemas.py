@@ -99,6 +99,8 @@ def test_a_rollback_waits_for_a_failing_apply_worker_and_returns_the_stored_rows
         assert "empties unlogged public.cache" in words(checks)
         session.execute("DELETE FROM tags WHERE tag::text = 'BLUE'; REFRESH MATERIALIZED VIEW CONCURRENTLY dice")
     dice = primary.order(query := "SELECT float8send(random) FROM dice ORDER BY n", "app")
+    # The first check can pass on a lag from before the failure, which expires before the next one is measured.
+    cluster.wait_until(lambda: cluster.run("--rollback", "--dry-run"), LIMIT_S, "its lag is measured again")
     result = words(cluster.run("--rollback"))
     assert "the contents of 2 of 2 tables were compared; unlogged relations are emptied: app.public.cache" in result
     primary = cluster.wait_clean(14)
