@@ -179,7 +179,9 @@ def test_variables_and_certificate_logins_survive_an_adoption_and_a_switchover(d
         debian.wait_until((archive / segment).exists, 30, f"{node.name} archives")
 
     expect_as_before(debian.wait_whole())
-    expect(first.command("switchover", "--to", "n2", "--yes"))
+    switchover = ("switchover", "--to", "n2")
+    debian.wait_until(lambda: first.command(*switchover, "--dry-run").returncode == 0, 30, "n2 has the new segment")
+    expect(first.command(*switchover, "--yes"))
     expect_as_before(debian["n2"])
 
 
