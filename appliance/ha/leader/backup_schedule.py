@@ -18,7 +18,8 @@ _FIRST_RETRY_S = 15.0
 _LONGEST_RETRY_S = 3600.0
 _INVALID_PAGES_RETRY_S = 6 * 3600.0
 """Each attempt stores another damaged backup until an operator repairs the database."""
-_IN_SECOND = " in the second repository"
+_PLANNED_KEYS = ("full-", "incremental-", "request-")
+"""How the keys of scheduled and requested backups begin. A retry keeps the key."""
 
 
 def name_stanza(now: Situation) -> Plan | None:
@@ -49,7 +50,7 @@ def _due_in(now: Situation, backups: Backups) -> Plan | None:
     state, second = now.state, backups is not now.state.backups
     if backups.catalog is None:
         return None
-    found = _due_backup(backups, now.policy.backup, now.wall_s)
+    found = _due_backup(backups, now.policy.backup, now.wall_s, second=second)
     if found is not None and not _repeats_in_vain(now, backups, *found, second=second):
         task = replace(found[0], member="" if second else backup_member(state, now.reports, now.policy))
         return _start(now, OperationKind.BACKUP, task, found[1], second=second)
@@ -73,7 +74,8 @@ def _repeats_in_vain(now: Situation, backups: Backups, task: Task, reason: str, 
     if task.due_s or backups.last_backup is None or not backups.last_backup.ok:
         return False
     done = (each for each in now.state.operations if each.kind is OperationKind.BACKUP and each.phase is Phase.DONE)
-    latest = takewhile(lambda each: not _was_planned(each, second=second), reversed(list(done)))
+    planned = tuple(planned_key(start, second=second) for start in _PLANNED_KEYS)
+    latest = takewhile(lambda each: not (each.task and each.task.key.startswith(planned)), reversed(list(done)))
     repeats = sum(each.reason == _in_repository(reason, second=second) for each in latest) - 1
     if repeats < 1 or backups.retry is not None:
         return False
@@ -81,21 +83,13 @@ def _repeats_in_vain(now: Situation, backups: Backups, task: Task, reason: str, 
     return abs(now.wall_s - backups.last_backup.ended_s) < pause_s
 
 
-def _was_planned(backup: Operation, *, second: bool) -> bool:
-    """Return whether it was scheduled or requested for that repository. A retry keeps the key."""
-    key = backup.task.key if backup.task else ""
-    if key.startswith(("full-", "incremental-")):
-        return backup.reason.endswith(_IN_SECOND) == second
-    return key.startswith(request_key("", second=second))
-
-
-def request_key(name: str, *, second: bool) -> str:
-    """The key names the repository, because the reason of a request is the user's text."""
-    return f"second-request-{name}" if second else f"request-{name}"
+def planned_key(key: str, *, second: bool) -> str:
+    """Add the repository to the key of a scheduled or requested backup, because its operation does not record it."""
+    return f"second-{key}" if second else key
 
 
 def _in_repository(reason: str, *, second: bool) -> str:
-    return reason + _IN_SECOND if second else reason
+    return f"{reason} in the second repository" if second else reason
 
 
 def _delays_backups(now: Situation, operation: Operation) -> bool:
@@ -110,12 +104,12 @@ def _standbys_are_copied(now: Situation) -> bool:
     return now.leader.epoch_s < _COPY_WAIT_S and any(copied)
 
 
-def _due_backup(backups: Backups, policy: BackupPolicy, now_s: float) -> tuple[Task, str] | None:
+def _due_backup(backups: Backups, policy: BackupPolicy, now_s: float, *, second: bool) -> tuple[Task, str] | None:
     assert backups.catalog is not None
     if (due_s := policy.full.last_s(now_s)) > backups.full_due_s:
-        return Task(full=True, key=f"full-{due_s:.0f}", due_s=due_s), "scheduled"
+        return Task(full=True, key=planned_key(f"full-{due_s:.0f}", second=second), due_s=due_s), "scheduled"
     if (due_s := policy.incremental.last_s(now_s)) > backups.backup_due_s:
-        return Task(key=f"incremental-{due_s:.0f}", due_s=due_s), "scheduled"
+        return Task(key=planned_key(f"incremental-{due_s:.0f}", second=second), due_s=due_s), "scheduled"
     newest = [backup.label for backup in backups.catalog.backups[-1:] if not backup.abandoned]
     damage = next((each.kind for each in backups.damage if each.name in newest), "")
     if backups.failures and backups.last_backup is not None:

@@ -137,7 +137,7 @@ def _backup_checks(request: BackupRequest, context: RequestContext) -> tuple[Che
 
 def _backup_command(request: BackupRequest, context: RequestContext) -> BeginTask:
     member = "" if request.second else backup_member(context.state, context.reports, context.policy)
-    task = Task(member, request.full, schedule.request_key(context.id, second=request.second))
+    task = Task(member, request.full, schedule.planned_key(f"request-{context.id}", second=request.second))
     return schedule.begin_task(context.id, OperationKind.BACKUP, task, context.order, second=request.second)
 
 

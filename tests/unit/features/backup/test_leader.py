@@ -20,7 +20,7 @@ from appliance.cluster.commands import (
 from appliance.cluster.config import read_policy
 from appliance.cluster.records import OperationKind, Order, Phase
 from appliance.cluster.values import ASYNCHRONOUS, Vote
-from appliance.ha.leader.backup_schedule import LOST_S, begin_task, request_key
+from appliance.ha.leader.backup_schedule import LOST_S, begin_task, planned_key
 from appliance.ha.leader.plan import plan
 from appliance.ha.leader.restore import _STOP_LIMIT_S as STOP_LIMIT_S
 from appliance.ha.model.archiving import Archived
@@ -151,10 +151,15 @@ def test_only_a_backup_in_the_same_repository_ends_the_pause(gap_in_second, back
         present = after(present, begin, EndTask(begin.id, PASSED))
     assert planned(present, later_s=2) == ()
 
-    key = request_key("b", second=backup_in_second) if is_requested else "incremental-1"
-    reason = "scheduled in the second repository" if backup_in_second and not is_requested else "scheduled"
-    other = begin_task("b", OperationKind.BACKUP, Task(key=key), Order("", reason, AT), second=backup_in_second)
-    present = after(present, other, EndTask("b", PASSED))
+    if is_requested:
+        task = Task(key=planned_key("request-b", second=backup_in_second))
+        other = begin_task("b", OperationKind.BACKUP, task, Order("", "", AT), second=backup_in_second)
+    else:
+        due = replace(whole, backup_due_s=0.0)
+        backups = replace(whole, second=due) if backup_in_second else replace(due, second=whole)
+        (other,) = planned(replace(present, backups=backups), later_s=1.5)
+        other = replace(other, task=replace(other.task, due_s=0.0))
+    present = after(present, other, EndTask(other.id, PASSED))
     assert bool(planned(present, later_s=2)) == (backup_in_second == gap_in_second)
 
 
