@@ -11,6 +11,7 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
 from appliance.cluster.addresses import join_address
 from appliance.cluster.json_values import from_json, to_json
+from appliance.cluster.names import slot_name
 from appliance.config.model import NodeConfig
 from appliance.features.adopt.cli import node_file
 from appliance.features.adopt.cli.release import node_pid
@@ -18,7 +19,7 @@ from appliance.features.adopt.cli.steps import ask_first, passed, post
 from appliance.features.adopt.managers import host
 from appliance.features.adopt.managers.host import Record
 from appliance.features.adopt.managers.plain import Plain, Return
-from appliance.features.adopt.server import read_server
+from appliance.features.adopt.server import drop_idle_slots, read_server
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.originals import Originals
 from appliance.postgres.util.binaries import find
@@ -89,7 +90,9 @@ def _hand_back(client: Client, view: Document, config: NodeConfig) -> Return:
     view = host.wait_for(let_go, "the node to stop managing its server", 30)
     adoption = view["adoption"]
     if config.name in adoption["stages"]:
-        _wait_for_slots(config.postgresql.data_dir)
+        # Before the primary's restart the node only watches its server, and no standby has used the new slots.
+        unused = () if view["system_identifier"] else tuple(map(slot_name, adoption["stages"]))
+        _wait_for_slots(config.postgresql.data_dir, unused)
     primary = next(member for member in view["members"] if member["name"] == adoption["primary"])
     return Return(
         member=config.name,
@@ -102,11 +105,12 @@ def _hand_back(client: Client, view: Document, config: NodeConfig) -> Return:
     )
 
 
-def _wait_for_slots(data_dir: Path) -> None:
-    """The appliance's slots would retain WAL for ever. The node drops each one when its standby has let go of it."""
+def _wait_for_slots(data_dir: Path, unused: tuple[str, ...]) -> None:
+    """The appliance's slots would retain WAL for ever. Drop the `unused` ones; the node drops the rest."""
     until_s, left = time.monotonic() + _SLOTS_LIMIT_S, ["appliance_*"]
     while left and time.monotonic() < until_s:
         with suppress(PostgresError), host.as_owner(data_dir):
+            drop_idle_slots(data_dir, unused)
             left = [
                 name
                 for name in read_server(data_dir).slots
