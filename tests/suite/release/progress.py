@@ -86,9 +86,10 @@ class Progress:
             return Turn.FAILED_BEFORE_A_CHANGE
         if result.outcome != PASSED:
             return Turn.NO_RESULT
-        if result.file != case.file or self._is_touched(case, self.history.sources[result.sources]):
-            return Turn.TOUCHED
-        return Turn.SECOND_TIER if self._is_always_repeated(case) else None
+        if self._is_always_repeated(case):  # any further fix repeats it, so it waits for the long tests
+            return Turn.SECOND_TIER
+        is_touched = result.file != case.file or self._is_touched(case, self.history.sources[result.sources])
+        return Turn.TOUCHED if is_touched else None
 
     def _is_always_repeated(self, case: Case) -> bool:
         results = self.results(case)

@@ -115,6 +115,9 @@ def test_after_a_fix_the_failure_runs_first_then_the_touched_area_and_it_stays_v
 
     (small.root / "fail-c").unlink()
     small.write("raft/b.py", "fixed = True")
+    lines = map(json.loads, (small.root / "record.jsonl").read_text().splitlines())
+    b_is_long = (line | {"seconds": 60.0} if line.get("test", "").endswith("test_b") else line for line in lines)
+    small.write("record.jsonl", "".join(f"{json.dumps(line)}\n" for line in b_is_long))
     assert small.call("--minutes=0") == (1, "")
     assert "Passed only on older sources" in small.output
     assert small.call() == (0, "cba")
@@ -196,9 +199,9 @@ OTHER_MANUAL = Sources("new", "earlier manual", NOW.areas)
         ("api", [(NOW, FAILED), (NOW, PASSED)], None),
         ("api", [(NOW, PASSED), (OLD, FAILED)], None),
         ("api", [(OTHER_MANUAL, PASSED)], None),
-        ("docs", [(OTHER_MANUAL, PASSED)], Turn.TOUCHED),
+        ("docs", [(OTHER_MANUAL, PASSED)], Turn.SECOND_TIER),
         ("api", [(OLD, FAILED)], Turn.FAILED_BEFORE_A_CHANGE),
-        ("raft", [(OLD, PASSED)], Turn.TOUCHED),
+        ("raft", [(OLD, PASSED)], Turn.SECOND_TIER),
         ("raft", [], Turn.NO_RESULT),
         ("raft", [(OLD, SKIPPED)], Turn.NO_RESULT),
         ("api", [], Turn.NO_RESULT),
@@ -226,6 +229,7 @@ def test_the_results_of_a_test_decide_when_it_runs(area, results, turn):
         ({"needs_lab": True}, [(FAILED, 600.0), (PASSED, 600.0)], Turn.SECOND_TIER),
         ({"needs_lab": True, "areas": ("api", "raft")}, [(PASSED, 600.0)], Turn.TOUCHED),
         ({"file": "edited"}, [(PASSED, 600.0)], Turn.TOUCHED),
+        ({"areas": ("raft",)}, [(PASSED, 600.0)], Turn.TOUCHED),
     ],
 )
 def test_the_second_tier_repeats_short_failed_touched_and_final_tests(differences, results, turn):
