@@ -169,7 +169,7 @@ class OldCluster(Cluster):
     def undo(self):
         for node in self.in_order(list(self)):
             done = expect(node.command("adopt", "undo", "--yes", limit_s=200))
-            assert "drop the replication slots" not in done.stderr
+            assert "cannot restore this server's slots" not in done.stderr
             assert not node.running
 
     def adoption(self):

@@ -1,10 +1,10 @@
-"""Query a running server that the appliance has not started: its settings, its replication state and its slots."""
+"""Read the settings and the replication state of a running server that the appliance has not started."""
 
 import json
 import os
 import re
 import time
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 from dataclasses import field
 from pathlib import Path
@@ -26,9 +26,6 @@ from appliance.postgres.util.errors import PostgresError
 _LIMIT_S = 5.0
 _INCLUDE_DEPTH = 10
 """PostgreSQL's own limit."""
-_DROP_IDLE_SLOT = (
-    "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = $1::name AND NOT active"
-)
 _FACTS = """
 SELECT json_build_object(
   'settings', (SELECT json_agg(json_build_array(
@@ -141,15 +138,6 @@ def read_server(data_dir: Path) -> Server:
         file_errors=file_errors(entries),
         environment=environment,
     )
-
-
-def drop_idle_slots(data_dir: Path, names: Iterable[str]) -> None:
-    """Drop those of the slots that exist and are not in use. Raises PostgresError."""
-    login = f"{local_conninfo(data_dir)} options='-c search_path=pg_catalog'"
-    until_s = time.monotonic() + _LIMIT_S
-    with closing(SqlConnection.connect_with_reserve(login, until_s, inherits=True)) as session:
-        for name in names:
-            session.ask(_DROP_IDLE_SLOT, (name,), until_s)
 
 
 def _process(data_dir: Path) -> tuple[list[str], dict[str, str]]:

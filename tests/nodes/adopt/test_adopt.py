@@ -3,13 +3,22 @@
 import json
 import os
 import signal
+import subprocess
 
 import psycopg
 import pytest
 
 from tests.harness.certificates import Certificates, write
 from tests.harness.ledger import expect_same_everywhere
-from tests.harness.old_clusters import DebianCluster, PatroniCluster, RepmgrCluster, Writers, append, expect
+from tests.harness.old_clusters import (
+    DebianCluster,
+    PatroniCluster,
+    PlainCluster,
+    RepmgrCluster,
+    Writers,
+    append,
+    expect,
+)
 
 pytestmark = pytest.mark.timeout(400)
 SETTINGS = (
@@ -259,6 +268,36 @@ def test_undo_for_patroni(step, version):
             )
             writers.wait_for_writes(30)
             writers.audit(new).expect_no_loss()
+
+
+@pytest.mark.parametrize("step", ["a standby restarted", "adopted"])
+def test_an_undo_leaves_the_slots_as_they_were(step):
+    """A cluster that has left the appliance before still has slots with its names."""
+    with PlainCluster() as cluster:
+        primary, query = cluster.build("ANY 1 (n2, n3)")["n1"], "SELECT slot_name FROM pg_replication_slots ORDER BY 1"
+        primary.order("SELECT pg_create_physical_replication_slot('appliance_n3', true)")
+        before = primary.order(query)
+        advance(cluster, step)
+        cluster.undo()
+        assert primary.order(query) == before
+        cluster.wait_until(lambda: len(cluster.streaming()) == 2, 30, "the standbys stream")
+
+
+def test_an_undo_during_a_slow_shutdown_starts_the_primary_again():
+    with PlainCluster() as cluster:
+        primary = cluster.build("ANY 1 (n2, n3)")["n1"]
+        advance(cluster, "a standby restarted")
+        ((checkpointer,),) = primary.order("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+        os.kill(checkpointer, signal.SIGSTOP)
+        os.kill(primary.postmaster, signal.SIGINT)
+        undoing = primary.begin("adopt", "undo", "--yes")
+        cluster.wait_until(lambda: not primary.running, 60, "the node has stopped")
+        with pytest.raises(subprocess.TimeoutExpired):
+            undoing.communicate(timeout=3)
+        os.kill(checkpointer, signal.SIGCONT)
+        output = undoing.communicate(timeout=60)
+        assert undoing.returncode == 0, output
+        assert primary.order("SELECT slot_name FROM pg_replication_slots ORDER BY 1") == [("old_n2",), ("old_n3",)]
 
 
 @pytest.mark.parametrize("step", ["released", "adopted", "switched over"])

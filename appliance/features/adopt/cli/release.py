@@ -47,6 +47,8 @@ def release(accept: Sequence[str], *, yes: bool, dry_run: bool) -> int:
         server = _server(manager)
         if server is not None and config.name in client.cluster()["adoption"]["stages"]:
             _keep_own_values(client, path, config, server)
+            record.slots = tuple(name for name, kind in server.slots.items() if kind == "physical")
+            record.store()
             with host.as_owner(server.data_dir):
                 Originals(config.state_dir, server.data_dir).save_options()
         manager.release(record, Path(server.running["config_file"]) if server else manager.data_dir / "postgresql.conf")

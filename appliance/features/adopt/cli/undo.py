@@ -11,22 +11,19 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
 from appliance.cluster.addresses import join_address
 from appliance.cluster.json_values import from_json, to_json
-from appliance.cluster.names import slot_name
 from appliance.config.model import NodeConfig
-from appliance.features.adopt.cli import node_file
+from appliance.features.adopt.cli import node_file, slots
 from appliance.features.adopt.cli.release import node_pid
 from appliance.features.adopt.cli.steps import ask_first, passed, post
 from appliance.features.adopt.managers import host
 from appliance.features.adopt.managers.host import Record
 from appliance.features.adopt.managers.plain import Plain, Return
-from appliance.features.adopt.server import drop_idle_slots, read_server
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.originals import Originals
+from appliance.postgres.datadir.directory import postmaster_pid
 from appliance.postgres.util.binaries import find
-from appliance.postgres.util.errors import PostgresError
 
 _WHAT = "adopt undo"
-_SLOTS_LIMIT_S = 15.0
 _STATE = ("adoption", "guard", "last_start.json", "notes.json")
 """With the Raft directory, what would keep a later adoption from starting."""
 _MEANWHILE = {
@@ -89,10 +86,9 @@ def _hand_back(client: Client, view: Document, config: NodeConfig) -> Return:
 
     view = host.wait_for(let_go, "the node to stop managing its server", 30)
     adoption = view["adoption"]
-    if config.name in adoption["stages"]:
-        # Before the primary's restart the node only watches its server, and no standby has used the new slots.
-        unused = () if view["system_identifier"] else tuple(map(slot_name, adoption["stages"]))
-        _wait_for_slots(config.postgresql.data_dir, unused)
+    own_slots = slots.appliance_slots(member["name"] for member in view["members"])
+    if config.name in adoption["stages"] and view["system_identifier"]:
+        slots.wait_until_dropped(config.postgresql.data_dir, own_slots)
     primary = next(member for member in view["members"] if member["name"] == adoption["primary"])
     return Return(
         member=config.name,
@@ -102,23 +98,8 @@ def _hand_back(client: Client, view: Document, config: NodeConfig) -> Return:
         slot=adoption["old_slots"].get(config.name, ""),
         restarted=bool(view["system_identifier"]),
         failed_over=view["timeline"] > adoption["timeline"],
+        appliance_slots=tuple(sorted(own_slots)),
     )
-
-
-def _wait_for_slots(data_dir: Path, unused: tuple[str, ...]) -> None:
-    """The appliance's slots would retain WAL for ever. Drop the `unused` ones; the node drops the rest."""
-    until_s, left = time.monotonic() + _SLOTS_LIMIT_S, ["appliance_*"]
-    while left and time.monotonic() < until_s:
-        with suppress(PostgresError), host.as_owner(data_dir):
-            drop_idle_slots(data_dir, unused)
-            left = [
-                name
-                for name in read_server(data_dir).slots
-                if name.endswith("_appliance") or name.startswith("appliance_")
-            ]
-        time.sleep(0.1 if left else 0)
-    if left:
-        say(sys.stderr, f"  drop the replication slots {', '.join(left)} on this server afterwards, if they exist")
 
 
 def _stop_node(config: NodeConfig, cloned: Path | None) -> None:
@@ -135,11 +116,22 @@ def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
         return
     if record.undo:
         binaries = find(config.postgresql.bin_dir, manager.data_dir)
-        manager.take_back(
-            record, Originals(config.state_dir, manager.data_dir), binaries, from_json(Return, record.undo)
-        )
+        data_dir, how = manager.data_dir, from_json(Return, record.undo)
+        # The node may have begun a shutdown. That server would count as running, and nothing would start it again.
+        host.wait_for(lambda: not _is_stopping(data_dir), "PostgreSQL to stop", server=data_dir)
+        manager.take_back(record, Originals(config.state_dir, data_dir), binaries, how)
+        if how.member in how.members:
+            own, earlier = set(how.appliance_slots), set(record.slots)
+            slots.restore(data_dir, drop=own - earlier, create=own & earlier if how.member == how.primary else ())
     elif record.paused:  # `release` was interrupted before the adoption began
         manager.resume()
+
+
+def _is_stopping(data_dir: Path) -> bool:
+    with suppress(FileNotFoundError), host.as_owner(data_dir):
+        words = (data_dir / "postmaster.pid").read_bytes().split()
+        return words[-1:] == [b"stopping"] and postmaster_pid(data_dir) is not None
+    return False
 
 
 def _set_aside(path: Path, config: NodeConfig, record: Record) -> None:

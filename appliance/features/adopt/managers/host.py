@@ -44,6 +44,8 @@ class Record:
     renamed: tuple[str, ...] = ()
     start_conf: str = ""
     """Debian's file, which is replaced after it was renamed"""
+    slots: tuple[str, ...] = ()
+    """the server's physical slots at its release; a cluster that once left the appliance still uses the same names"""
     undo: dict[str, object] = field(default_factory=dict)
     """the cluster as `adopt undo` last saw it, kept for a second attempt after the node has stopped"""
     path: str = ""

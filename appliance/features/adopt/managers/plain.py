@@ -58,6 +58,8 @@ class Return:
     """the primary has been restarted under its guard"""
     failed_over: bool
     """the primary has changed since the adoption"""
+    appliance_slots: tuple[str, ...] = ()
+    """the slots that the appliance may have created"""
 
 
 class Plain:
