@@ -271,16 +271,32 @@ def test_undo_for_patroni(step, version):
 
 
 @pytest.mark.parametrize("step", ["a standby restarted", "adopted"])
-def test_an_undo_leaves_the_slots_as_they_were(step):
+def test_an_undo_leaves_the_slots_that_standbys_use(step):
     """A cluster that has left the appliance before still has slots with its names."""
     with PlainCluster() as cluster:
-        primary, query = cluster.build("ANY 1 (n2, n3)")["n1"], "SELECT slot_name FROM pg_replication_slots ORDER BY 1"
-        primary.order("SELECT pg_create_physical_replication_slot('appliance_n3', true)")
-        before = primary.order(query)
+        primary = cluster.build("ANY 1 (n2, n3)")["n1"]
+        query = "SELECT slot_name, active FROM pg_replication_slots WHERE slot_name <> 'old_n3' ORDER BY 1"
+        for name in ("appliance_n3", "archive_appliance"):
+            primary.order(f"SELECT pg_create_physical_replication_slot('{name}', true)")
+        cluster["n3"].order("ALTER SYSTEM SET primary_slot_name = 'appliance_n3'")
+        cluster["n3"].order("SELECT pg_reload_conf()")
+        cluster.wait_until(lambda: ("appliance_n3", True) in primary.order(query), 30, "n3 uses that slot")
         advance(cluster, step)
         cluster.undo()
-        assert primary.order(query) == before
-        cluster.wait_until(lambda: len(cluster.streaming()) == 2, 30, "the standbys stream")
+        unused = [] if step == "adopted" else [("archive_appliance", False)]
+        wanted = [("appliance_n3", True), *unused, ("old_n2", True)]
+        cluster.wait_until(lambda: primary.order(query) == wanted, 30, "the standbys stream through their slots")
+
+
+def test_an_undo_drops_no_slot_if_the_release_has_recorded_none():
+    with PlainCluster() as cluster:
+        primary = cluster.build("ANY 1 (n2, n3)")["n1"]
+        primary.order("SELECT pg_create_physical_replication_slot('appliance_n3', true)")
+        advance(cluster, "released")
+        record = primary.config_file.with_name("adoption.json")
+        record.write_text(json.dumps({k: v for k, v in json.loads(record.read_text()).items() if k != "slots"}))
+        assert "kept the slots appliance_n3," in expect(primary.command("adopt", "undo", "--yes", limit_s=200)).stderr
+        assert ("appliance_n3",) in primary.order("SELECT slot_name FROM pg_replication_slots")
 
 
 def test_an_undo_during_a_slow_shutdown_starts_the_primary_again():

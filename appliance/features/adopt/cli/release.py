@@ -14,7 +14,7 @@ from appliance.cli.term.output import say
 from appliance.cluster.config import merged, read_policy
 from appliance.config.model import NodeConfig
 from appliance.features.adopt import mapping
-from appliance.features.adopt.cli import node_file
+from appliance.features.adopt.cli import node_file, slots
 from appliance.features.adopt.cli.steps import ask_first, passed, post, settled_view
 from appliance.features.adopt.managers import host
 from appliance.features.adopt.managers.host import Record
@@ -47,7 +47,7 @@ def release(accept: Sequence[str], *, yes: bool, dry_run: bool) -> int:
         server = _server(manager)
         if server is not None and config.name in client.cluster()["adoption"]["stages"]:
             _keep_own_values(client, path, config, server)
-            record.slots = tuple(name for name, kind in server.slots.items() if kind == "physical")
+            record.slots = slots.read(server.data_dir)
             record.store()
             with host.as_owner(server.data_dir):
                 Originals(config.state_dir, server.data_dir).save_options()

@@ -2,20 +2,22 @@
 
 import sys
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
 
 from appliance.cli.term.output import say
 from appliance.cluster.names import slot_name
 from appliance.features.adopt.managers import host
-from appliance.features.adopt.server import local_conninfo, read_server
+from appliance.features.adopt.server import local_conninfo
 from appliance.ha.model.archiving import ARCHIVE_SLOT
-from appliance.postgres.client.connection import SqlConnection
+from appliance.postgres.client.connection import Row, SqlConnection
 from appliance.postgres.util.errors import PostgresError
 
 _LIMIT_S = 15.0
+_QUERY_LIMIT_S = 5.0
 _POLL_S = 0.1
+_LIST = "SELECT slot_name, active FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary"
 _CREATE = "SELECT pg_create_physical_replication_slot($1::name, true)"
 _DROP = "SELECT pg_drop_replication_slot($1::name)"
 
@@ -24,44 +26,64 @@ def appliance_slots(members: Iterable[str]) -> set[str]:
     return {*map(slot_name, members), ARCHIVE_SLOT}
 
 
+def read(data_dir: Path) -> dict[str, bool]:
+    """Return whether each physical slot is in use. Raises PostgresError."""
+    return {name or "": active == "t" for name, active in _ask(data_dir, _LIST)}
+
+
 def wait_until_dropped(data_dir: Path, names: Collection[str]) -> None:
     """Give the node time to drop each slot once its standby has let go of it."""
     until_s = time.monotonic() + _LIMIT_S
     while time.monotonic() < until_s:
-        with suppress(PostgresError), host.as_owner(data_dir):
-            if read_server(data_dir).slots.keys().isdisjoint(names):
+        with suppress(PostgresError):
+            if read(data_dir).keys().isdisjoint(names):
                 return
         time.sleep(_POLL_S)
 
 
-def restore(data_dir: Path, *, drop: Collection[str], create: Collection[str]) -> None:
-    """Drop and create physical slots, and tell the operator what is left to do."""
+def restore(data_dir: Path, names: set[str], earlier: Mapping[str, bool] | None, *, same_roles: bool) -> None:
+    """Drop those of `names` that the adoption has added, and create those again that a standby used before it.
+
+    Without `earlier`, which is the result of `read` before the adoption, nothing is changed.
+    """
+    added = set() if earlier is None else names - earlier.keys()
+    needed = {name for name in names if earlier and earlier.get(name) and same_roles}
     until_s = time.monotonic() + _LIMIT_S
     while True:
         try:
-            with host.as_owner(data_dir):
-                _change(data_dir, drop, create)
+            present = _change(data_dir, added, needed)
         except PostgresError as error:
-            if time.monotonic() < until_s:
-                time.sleep(_POLL_S)
-                continue
-            say(sys.stderr, f"  cannot restore this server's slots: {error}")
-            if drop:
-                say(sys.stderr, f"  drop the replication slots {', '.join(sorted(drop))} afterwards, if they exist")
-            if create:
-                say(
-                    sys.stderr,
-                    f"  create the physical slots {', '.join(sorted(create))}, if they are missing",
-                )
-        return
+            if time.monotonic() > until_s:
+                _explain_failure(error, added if earlier is not None else names, needed)
+                return
+            time.sleep(_POLL_S)
+        else:
+            if kept := ", ".join(sorted((present & names) - needed)):
+                say(sys.stderr, f"  kept the slots {kept}, which may be older than the adoption; drop the unused ones")
+            return
 
 
-def _change(data_dir: Path, drop: Collection[str], create: Collection[str]) -> None:
-    """Raises PostgresError, also for a slot that is in use."""
-    slots = read_server(data_dir).slots
-    changes = [(_CREATE, name) for name in create if name not in slots]
-    changes += [(_DROP, name) for name in drop if slots.get(name) == "physical"]
-    login, until_s = f"{local_conninfo(data_dir)} options='-c search_path=pg_catalog'", time.monotonic() + _LIMIT_S
-    with closing(SqlConnection.connect_with_reserve(login, until_s, inherits=True)) as session:
-        for statement, name in changes:
-            session.ask(statement, (name,), until_s)
+def _change(data_dir: Path, drop: set[str], create: set[str]) -> set[str]:
+    """Return the slots afterwards. Raises PostgresError, also for a slot that is in use."""
+    slots = read(data_dir)
+    for name in create - slots.keys():
+        _ask(data_dir, _CREATE, (name,))
+    for name in sorted(drop & slots.keys(), key=slots.__getitem__):
+        _ask(data_dir, _DROP, (name,))
+    return set(read(data_dir))
+
+
+def _explain_failure(error: PostgresError, drop: set[str], create: set[str]) -> None:
+    say(sys.stderr, f"  cannot restore this server's slots: {error}")
+    if drop:
+        say(sys.stderr, f"  drop the replication slots {', '.join(sorted(drop))}, if they exist and are unused")
+    if create:
+        say(sys.stderr, f"  create the physical slots {', '.join(sorted(create))}, if they are missing")
+
+
+def _ask(data_dir: Path, statement: str, parameters: Sequence[str] = ()) -> list[Row]:
+    until_s = time.monotonic() + _QUERY_LIMIT_S
+    with host.as_owner(data_dir):
+        login = f"{local_conninfo(data_dir)} options='-c search_path=pg_catalog'"
+        with closing(SqlConnection.connect_with_reserve(login, until_s, inherits=True)) as session:
+            return session.ask(statement, parameters, until_s)

@@ -118,20 +118,21 @@ def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
         binaries = find(config.postgresql.bin_dir, manager.data_dir)
         data_dir, how = manager.data_dir, from_json(Return, record.undo)
         # The node may have begun a shutdown. That server would count as running, and nothing would start it again.
-        host.wait_for(lambda: not _is_stopping(data_dir), "PostgreSQL to stop", server=data_dir)
+        if (pid := _stopping_postmaster(data_dir)) is not None:
+            say(sys.stderr, "  waiting for the shutdown of PostgreSQL")
+            host.end_process(pid, signal.SIGINT, "PostgreSQL", data_dir)  # a smart shutdown might never end
         manager.take_back(record, Originals(config.state_dir, data_dir), binaries, how)
         if how.member in how.members:
-            own, earlier = set(how.appliance_slots), set(record.slots)
-            slots.restore(data_dir, drop=own - earlier, create=own & earlier if how.member == how.primary else ())
+            slots.restore(data_dir, set(how.appliance_slots), record.slots, same_roles=not how.failed_over)
     elif record.paused:  # `release` was interrupted before the adoption began
         manager.resume()
 
 
-def _is_stopping(data_dir: Path) -> bool:
+def _stopping_postmaster(data_dir: Path) -> int | None:
     with suppress(FileNotFoundError), host.as_owner(data_dir):
         words = (data_dir / "postmaster.pid").read_bytes().split()
-        return words[-1:] == [b"stopping"] and postmaster_pid(data_dir) is not None
-    return False
+        return postmaster_pid(data_dir) if words[-1:] == [b"stopping"] else None
+    return None
 
 
 def _set_aside(path: Path, config: NodeConfig, record: Record) -> None:

@@ -44,8 +44,8 @@ class Record:
     renamed: tuple[str, ...] = ()
     start_conf: str = ""
     """Debian's file, which is replaced after it was renamed"""
-    slots: tuple[str, ...] = ()
-    """the server's physical slots at its release; a cluster that once left the appliance still uses the same names"""
+    slots: dict[str, bool] | None = None
+    """whether each physical slot was in use at the release; a cluster that once left the appliance has its names"""
     undo: dict[str, object] = field(default_factory=dict)
     """the cluster as `adopt undo` last saw it, kept for a second attempt after the node has stopped"""
     path: str = ""
