@@ -75,8 +75,11 @@ class Patroni(Plain):
 
     def _own_status(self) -> Any:
         """Ask a Patroni that may just have started. Its variables can hold its login and turn on TLS."""
-        self._listener()
-        return self._ask("/patroni")
+        pid = self._listener()
+        status = self._ask("/patroni")
+        if pid is None and status is not None:  # it began to listen between the two
+            self._listener()
+        return status
 
     def _ask(self, path: str, body: object = None, *, method: str = "GET", url: str = "") -> Any:
         """Return the response, or None if a GET was not answered by Patroni. A failed change raises CommandError."""

@@ -13,6 +13,7 @@ import yaml
 from appliance.cli.term.exits import CommandError
 from appliance.config.tags import TagsSection, contradictions
 from appliance.features.adopt.managers import patroni_config, patroni_files, patroni_process
+from appliance.features.adopt.managers.patroni import Patroni
 from appliance.frozen import replace
 from tests.harness.places import free_ports
 from tests.unit.cluster.building import member
@@ -159,3 +160,19 @@ def test_the_process_is_found_by_its_file_or_its_address(tmp_path, monkeypatch):
         assert patroni_process.find(missing, None).settings == {"name": "whole"}
         assert patroni_process.find(file, ("127.0.0.1", one)).settings == {"name": "whole"}
         assert patroni_process.find(missing, ("127.0.0.1", other)) is None, "that is another cluster's"
+
+
+def test_the_login_is_read_from_a_patroni_that_starts_just_before_it_answers(tmp_path, monkeypatch):
+    planned = {"restapi": {"listen": "127.0.0.1:1"}, "postgresql": {"data_dir": str(tmp_path)}}
+    settings = patroni_files.patched(planned, {"restapi": {"authentication": {"username": "a", "password": "b"}}})
+    running = []
+
+    def start_and_answer(_path):
+        running.append(patroni_process.Running(1, {}, settings))
+        return {"state": "stopped"}
+
+    monkeypatch.setattr(patroni_process, "find", lambda *_: next(iter(running), None))
+    patroni = Patroni(tmp_path / "none", planned)
+    monkeypatch.setattr(patroni, "_ask", start_and_answer)
+    assert patroni._own_status() == {"state": "stopped"}
+    assert patroni._local == settings
