@@ -25,6 +25,7 @@ def test_a_restarted_standby_gets_the_blocks_of_databases_with_the_extension_onl
         cluster.wait_until(lambda: standby.order(f"SELECT pg_last_wal_replay_lsn() >= '{lsn}'")[0][0], 30, "replay")
         assert primary.command("restart", standby.name, "--yes").returncode == 0
         cluster.wait_whole()
+        standby.mark_log()  # the restart may have interrupted a round
         assert standby.order(_CACHED, database=ODD) == [(0,)]
 
         primary.order('CREATE EXTENSION pg_prewarm SCHEMA "my tools"', database=ODD)
@@ -33,5 +34,5 @@ def test_a_restarted_standby_gets_the_blocks_of_databases_with_the_extension_onl
         cluster.wait_until(lambda: any(e["blocks"] >= blocks for e in standby.logged("prewarm.loaded")), 30, "logged")
         assert blocks > 2000, "the list must be longer than one piece"
         assert standby.order(_CACHED, database="postgres") == [(0,)]
-        assert not [line for node in cluster for line in node.log() if line["event"] == "prewarm.failed"]
+        assert not [line for node in cluster for line in node.logged("prewarm.failed")]
         primary.order('DROP DATABASE "it\'s ""odd""=x"')
