@@ -68,4 +68,5 @@ def test_a_quorum_recovery_returns_a_half_converted_primary_to_the_old_version()
         accept = ("failover", "--to", left.name, "--allow-data-loss", "--cluster", "tested", "--yes")
         cluster.wait_until(lambda: left.writable() or left.command(*accept).returncode == 0, 60, "it is promoted")
         assert cluster.wait_until(lambda: left.sql("SELECT count(*) FROM kept"), 30, "it serves") == [(1000,)]
-        assert (major_of(left), left.view()["upgrade"]) == (OLD, None)
+        view = cluster.wait_until(left.view, 30, "its API answers, which can start after PostgreSQL")
+        assert (major_of(left), view["upgrade"]) == (OLD, None)
