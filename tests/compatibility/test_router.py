@@ -34,7 +34,8 @@ def test_an_old_router_keeps_working_and_is_protected_after_its_restart():
     with Cluster() as cluster, Router(cluster.up(), pgbouncer=current_pgbouncer(), installation=old) as router:
         with router.clients() as writers, router.clients("reads") as readers:
             do(cluster.wait_whole(), "switchover")
-            assert (listed(cluster)["version"], listed(cluster)["state"]) == ("0.4.0", "routing")
+            cluster.wait_until(lambda: listed(cluster)["state"] == "routing", 10, "the router reports its new route")
+            assert listed(cluster)["version"] == "0.4.0"
             assert "older than 0.5.0" in listed(cluster)["unprotected"]
             children = router.children()
             router.end(signal.SIGKILL)
