@@ -83,7 +83,8 @@ def _explain_failure(error: PostgresError, drop: set[str], create: set[str]) -> 
 
 def _ask(data_dir: Path, statement: str, parameters: Sequence[str] = ()) -> list[Row]:
     until_s = time.monotonic() + _QUERY_LIMIT_S
-    with host.as_owner(data_dir):
-        login = f"{local_conninfo(data_dir)} options='-c search_path=pg_catalog'"
-        with closing(SqlConnection.connect_with_reserve(login, until_s, inherits=True)) as session:
-            return session.ask(statement, parameters, until_s)
+    with (
+        host.as_owner(data_dir),
+        closing(SqlConnection.connect_with_reserve(local_conninfo(data_dir), until_s)) as session,
+    ):
+        return session.ask(statement, parameters, until_s)
