@@ -6,6 +6,7 @@ import socket
 import struct
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from appliance.cli.client.api import Client, Document, connect
@@ -47,8 +48,9 @@ def release(accept: Sequence[str], *, yes: bool, dry_run: bool) -> int:
         server = _server(manager)
         if server is not None and config.name in client.cluster()["adoption"]["stages"]:
             _keep_own_values(client, path, config, server)
-            record.slots = slots.read(server.data_dir)
-            record.store()
+            with suppress(PostgresError):  # without the list, an undo changes no slot and names those that are left
+                record.slots = slots.read(server.data_dir)
+                record.store()
             with host.as_owner(server.data_dir):
                 Originals(config.state_dir, server.data_dir).save_options()
         manager.release(record, Path(server.running["config_file"]) if server else manager.data_dir / "postgresql.conf")
