@@ -299,6 +299,25 @@ def test_an_undo_drops_no_slot_if_the_release_has_recorded_none():
         assert ("appliance_n3",) in primary.order("SELECT slot_name FROM pg_replication_slots")
 
 
+def test_an_undo_that_cannot_drop_a_slot_returns_the_host_and_fails():
+    with PlainCluster() as cluster:
+        primary = cluster.build("ANY 1 (n2, n3)")["n1"]
+        advance(cluster, "released")
+        primary.order("SELECT pg_create_physical_replication_slot('appliance_n3', true)")
+        cluster["n3"].order("ALTER SYSTEM SET primary_slot_name = 'appliance_n3'")
+        cluster["n3"].order("SELECT pg_reload_conf()")
+        query = "SELECT slot_name FROM pg_replication_slots WHERE active"
+        cluster.wait_until(lambda: ("appliance_n3",) in primary.order(query), 30, "n3 uses that slot")
+        done = primary.command("adopt", "undo", "--yes", limit_s=200)
+        assert done.returncode == 1, done
+        assert 'replication slot "appliance_n3" is active' in done.stderr
+        assert "drop the replication slots" in done.stderr
+        assert not primary.running
+        assert primary.config_file.with_name("node.yml.undone").exists()
+        for name in ("n2", "n3"):
+            expect(cluster[name].command("adopt", "undo", "--yes", limit_s=200))
+
+
 def test_an_undo_during_a_slow_shutdown_starts_the_primary_again():
     with PlainCluster() as cluster:
         primary = cluster.build("ANY 1 (n2, n3)")["n1"]

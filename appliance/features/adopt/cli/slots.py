@@ -41,10 +41,11 @@ def wait_until_dropped(data_dir: Path, names: Collection[str]) -> None:
         time.sleep(_POLL_S)
 
 
-def restore(data_dir: Path, names: set[str], earlier: Mapping[str, bool] | None, *, same_roles: bool) -> None:
+def restore(data_dir: Path, names: set[str], earlier: Mapping[str, bool] | None, *, same_roles: bool) -> list[str]:
     """Drop those of `names` that the adoption has added, and create those again that a standby used before it.
 
     Without `earlier`, which is the result of `read` before the adoption, nothing is changed.
+    Return the error and the steps that it leaves to the operator, or no lines after a success.
     """
     added = set() if earlier is None else names - earlier.keys()
     needed = {name for name in names if earlier and earlier.get(name) and same_roles}
@@ -54,13 +55,12 @@ def restore(data_dir: Path, names: set[str], earlier: Mapping[str, bool] | None,
             present = _change(data_dir, added, needed)
         except PostgresError as error:
             if time.monotonic() > until_s:
-                _explain_failure(error, added if earlier is not None else names, needed)
-                return
+                return _explain_failure(error, added if earlier is not None else names, needed)
             time.sleep(_POLL_S)
         else:
             if kept := ", ".join(sorted((present & names) - needed)):
                 say(sys.stderr, f"  kept the slots {kept}, which may be older than the adoption; drop the unused ones")
-            return
+            return []
 
 
 def _change(data_dir: Path, drop: set[str], create: set[str]) -> set[str]:
@@ -73,12 +73,13 @@ def _change(data_dir: Path, drop: set[str], create: set[str]) -> set[str]:
     return set(read(data_dir))
 
 
-def _explain_failure(error: PostgresError, drop: set[str], create: set[str]) -> None:
-    say(sys.stderr, f"  cannot restore this server's slots: {error}")
+def _explain_failure(error: PostgresError, drop: set[str], create: set[str]) -> list[str]:
+    lines = [f"  {error}"]
     if drop:
-        say(sys.stderr, f"  drop the replication slots {', '.join(sorted(drop))}, if they exist and are unused")
+        lines.append(f"  drop the replication slots {', '.join(sorted(drop))}, if they exist and are unused")
     if create:
-        say(sys.stderr, f"  create the physical slots {', '.join(sorted(create))}, if they are missing")
+        lines.append(f"  create the physical slots {', '.join(sorted(create))}, if they are missing")
+    return lines
 
 
 def _ask(data_dir: Path, statement: str, parameters: Sequence[str] = ()) -> list[Row]:

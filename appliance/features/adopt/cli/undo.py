@@ -54,6 +54,7 @@ def undo(*, yes: bool, dry_run: bool) -> int:
     _stop_node(config, config.postgresql.data_dir if manager is None else None)
     with node_file.refusing():
         _return(config, manager, record)
+        slot_failure = _restore_slots(manager, record)
     _set_aside(path, config, record)
     say(sys.stdout, f"✓ {config.name} has left the appliance; its node.yml is now {path.name}.undone")
     if record.undo.get("primary") == config.name:
@@ -63,6 +64,9 @@ def undo(*, yes: bool, dry_run: bool) -> int:
             "Next: `appliance adopt undo` on each other host.",
             f"Then drop the roles {roles}, if they exist.",
         )
+    if slot_failure:  # reported last, because a slot must not keep a host from leaving
+        message = f"{_WHAT}: {config.name} has left, but its server's replication slots could not be restored"
+        raise CommandError(Code.FAILED, message, slot_failure)
     return Code.DONE
 
 
@@ -122,10 +126,18 @@ def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
             say(sys.stderr, "  waiting for the shutdown of PostgreSQL")
             host.end_process(pid, signal.SIGINT, "PostgreSQL", data_dir)  # a smart shutdown might never end
         manager.take_back(record, Originals(config.state_dir, data_dir), binaries, how)
-        if how.member in how.members:
-            slots.restore(data_dir, set(how.appliance_slots), record.slots, same_roles=not how.failed_over)
     elif record.paused:  # `release` was interrupted before the adoption began
         manager.resume()
+
+
+def _restore_slots(manager: Plain | None, record: Record) -> list[str]:
+    """Return the lines that explain a failure."""
+    if manager is None or not record.undo:
+        return []
+    how = from_json(Return, record.undo)
+    if how.member not in how.members:
+        return []
+    return slots.restore(manager.data_dir, set(how.appliance_slots), record.slots, same_roles=not how.failed_over)
 
 
 def _stopping_postmaster(data_dir: Path) -> int | None:
