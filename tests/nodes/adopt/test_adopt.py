@@ -299,15 +299,68 @@ def test_an_undo_drops_no_slot_if_the_release_has_recorded_none():
         assert ("appliance_n3",) in primary.order("SELECT slot_name FROM pg_replication_slots")
 
 
+def use_appliance_slot(cluster):
+    """Let n3 stream as it does in a cluster that has left the appliance before."""
+    cluster["n1"].order("SELECT pg_create_physical_replication_slot('appliance_n3', true)")
+    cluster["n3"].order("ALTER SYSTEM SET primary_slot_name = 'appliance_n3'")
+    cluster["n3"].order("SELECT pg_reload_conf()")
+    wait_for_appliance_slot(cluster)
+
+
+def wait_for_appliance_slot(cluster):
+    query = "SELECT slot_name FROM pg_replication_slots WHERE active"
+    cluster.wait_until(lambda: ("appliance_n3",) in cluster["n1"].order(query), 30, "n3 uses that slot")
+
+
+def test_an_undo_after_a_switchover_and_back_restores_the_slots():
+    with PlainCluster() as cluster:
+        use_appliance_slot(cluster.build("ANY 1 (n2, n3)"))
+        advance(cluster, "switched over")
+        expect(cluster["n2"].command("switchover", "--to", "n1", "--yes"))
+        cluster.wait_whole()
+        cluster.undo()
+        wait_for_appliance_slot(cluster)
+
+
+def test_an_undo_fails_on_a_standby_whose_slot_was_not_recorded():
+    with PlainCluster() as cluster:
+        use_appliance_slot(cluster.build("ANY 1 (n2, n3)"))
+        advance(cluster, "adopted")
+        record = cluster["n1"].config_file.with_name("adoption.json")
+        record.write_text(json.dumps({k: v for k, v in json.loads(record.read_text()).items() if k != "slots"}))
+        for name in ("n1", "n2"):
+            expect(cluster[name].command("adopt", "undo", "--yes", limit_s=200))
+        done = cluster["n3"].command("adopt", "undo", "--yes", limit_s=200)
+        assert done.returncode == 1, done
+        assert "does not stream through its slot appliance_n3" in done.stderr
+        cluster["n1"].order("SELECT pg_create_physical_replication_slot('appliance_n3', true)")
+        wait_for_appliance_slot(cluster)
+
+
+def test_an_undo_warns_of_a_host_that_is_down():
+    with PlainCluster() as cluster:
+        primary = cluster.build("ANY 1 (n2, n3)")["n1"]
+        advance(cluster, "adopted")
+        assert "warning" not in expect(primary.command("adopt", "undo", "--dry-run")).stderr
+        cluster["n3"].lose_host()
+        cluster.wait_until(
+            lambda: "n3 is unreachable" in primary.command("adopt", "undo", "--dry-run").stderr, 30, "the dry run warns"
+        )
+        assert "n3 is unreachable" in expect(primary.command("adopt", "undo", "--yes", limit_s=200)).stderr
+        expect(cluster["n2"].command("adopt", "undo", "--yes", limit_s=200))
+        cluster["n3"].start()
+        cluster.wait_until(
+            lambda: "A host that missed the undo" in cluster["n3"].command("adopt", "undo", "--yes").stderr,
+            60,
+            "the late host names the way out",
+        )
+
+
 def test_an_undo_that_cannot_drop_a_slot_returns_the_host_and_fails():
     with PlainCluster() as cluster:
         primary = cluster.build("ANY 1 (n2, n3)")["n1"]
         advance(cluster, "released")
-        primary.order("SELECT pg_create_physical_replication_slot('appliance_n3', true)")
-        cluster["n3"].order("ALTER SYSTEM SET primary_slot_name = 'appliance_n3'")
-        cluster["n3"].order("SELECT pg_reload_conf()")
-        query = "SELECT slot_name FROM pg_replication_slots WHERE active"
-        cluster.wait_until(lambda: ("appliance_n3",) in primary.order(query), 30, "n3 uses that slot")
+        use_appliance_slot(cluster)
         done = primary.command("adopt", "undo", "--yes", limit_s=200)
         assert done.returncode == 1, done
         assert 'replication slot "appliance_n3" is active' in done.stderr

@@ -48,7 +48,7 @@ def release(accept: Sequence[str], *, yes: bool, dry_run: bool) -> int:
         server = _server(manager)
         if server is not None and config.name in client.cluster()["adoption"]["stages"]:
             _keep_own_values(client, path, config, server)
-            with suppress(PostgresError):  # without the list, an undo changes no slot and names those that are left
+            with suppress(PostgresError):  # without the list, an undo only names the slots that are left or missing
                 record.slots = slots.read(server.data_dir)
                 record.store()
             with host.as_owner(server.data_dir):

@@ -20,6 +20,10 @@ _POLL_S = 0.1
 _LIST = "SELECT slot_name, active FROM pg_replication_slots WHERE slot_type = 'physical' AND NOT temporary"
 _CREATE = "SELECT pg_create_physical_replication_slot($1::name, true)"
 _DROP = "SELECT pg_drop_replication_slot($1::name)"
+_UPSTREAM = (
+    "SELECT current_setting('primary_slot_name'), (SELECT pid FROM pg_stat_wal_receiver WHERE status = 'streaming')"
+    " WHERE pg_is_in_recovery()"
+)
 
 
 def appliance_slots(members: Iterable[str]) -> set[str]:
@@ -61,6 +65,34 @@ def restore(data_dir: Path, names: set[str], earlier: Mapping[str, bool] | None,
             if kept := ", ".join(sorted((present & names) - needed)):
                 say(sys.stderr, f"  kept the slots {kept}, which may be older than the adoption; drop the unused ones")
             return []
+
+
+def check_upstream(data_dir: Path, names: set[str]) -> list[str]:
+    """Return the lines that explain it if a standby uses one of these slots, and does not stream.
+
+    The node drops such a slot, and the upstream's undo creates it again only if the release has recorded it.
+    """
+    until_s = time.monotonic() + _LIMIT_S
+    last_receiver = None
+    while True:
+        try:
+            rows = _ask(data_dir, _UPSTREAM)
+        except PostgresError as error:
+            lines = [f"  cannot check that this server streams: {error}"]
+        else:
+            slot, receiver = rows[0] if rows else (None, None)
+            # A receiver counts as streaming for a moment before its upstream refuses the slot.
+            streams = receiver is not None and receiver == last_receiver
+            if slot not in names or streams:
+                return []
+            last_receiver = receiver
+            lines = [
+                f"  this standby does not stream through its slot {slot}",
+                "  create that physical slot on its upstream, if it is missing; the server's log has the cause",
+            ]
+        if time.monotonic() > until_s:
+            return lines
+        time.sleep(_POLL_S)
 
 
 def _change(data_dir: Path, drop: set[str], create: set[str]) -> set[str]:

@@ -26,6 +26,7 @@ from appliance.postgres.util.binaries import find
 _WHAT = "adopt undo"
 _STATE = ("adoption", "guard", "last_start.json", "notes.json")
 """With the Raft directory, what would keep a later adoption from starting."""
+_BY_HAND = 'return it by hand, as "A host that missed the undo" in docs/how-to/migrate-from-patroni.md describes'
 _MEANWHILE = {
     "patroni": "Unless Patroni is in strict mode, commits are asynchronous until a standby has been returned.",
     "": "Standbys do not stream, and synchronous commits wait, until each has been returned.",
@@ -74,8 +75,28 @@ def _check(client: Client, view: Document, config: NodeConfig) -> None:
     adoption = view["adoption"]
     if adoption is None and view["system_identifier"]:
         raise CommandError(Code.REFUSED, f"{_WHAT} refused: no adoption is in progress (adopt.not_begun)")
-    if adoption is not None and adoption["phase"] != "undone":
+    if adoption is None or adoption["phase"] == "undone":
+        return
+    try:
         passed(_WHAT, post(client, "undo", config.name, dry_run=True))
+    except CommandError as error:
+        if error.code is Code.UNREACHABLE:
+            error.lines += (f"  if the other hosts have left while this one was down, {_BY_HAND}",)
+        raise
+    for member in view["members"]:
+        if member["name"] in adoption["stages"] and not member["raft"]["connected"]:
+            _warn_of_unreachable(member["name"], adoption["source"])
+
+
+def _warn_of_unreachable(name: str, source: str) -> None:
+    """Only warn, because a host that is permanently lost must not block the way back."""
+    say(
+        sys.stderr,
+        f"  warning: {name} is unreachable, and cannot run `adopt undo` once the other hosts have left",
+        f"  start its node first, or else {_BY_HAND}",
+    )
+    if source == "patroni":
+        say(sys.stderr, "  without that host, Patroni stays paused and does not fail over until you resume it")
 
 
 def _hand_back(client: Client, view: Document, config: NodeConfig) -> Return:
@@ -137,7 +158,10 @@ def _restore_slots(manager: Plain | None, record: Record) -> list[str]:
     how = from_json(Return, record.undo)
     if how.member not in how.members:
         return []
-    return slots.restore(manager.data_dir, set(how.appliance_slots), record.slots, same_roles=not how.failed_over)
+    names = set(how.appliance_slots)
+    has_new_roles = how.failed_over and manager.accepts_new_roles
+    failure = slots.restore(manager.data_dir, names, record.slots, same_roles=not has_new_roles)
+    return failure or slots.check_upstream(manager.data_dir, names)
 
 
 def _stopping_postmaster(data_dir: Path) -> int | None:

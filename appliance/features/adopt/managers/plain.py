@@ -57,7 +57,7 @@ class Return:
     restarted: bool
     """the primary has been restarted under its guard"""
     failed_over: bool
-    """the primary has changed since the adoption"""
+    """the primary has changed since the adoption, and may have changed back"""
     appliance_slots: tuple[str, ...] = ()
     """the slots that the appliance may have created"""
 
@@ -65,6 +65,8 @@ class Return:
 class Plain:
     variables: Mapping[str, str] = {}
     """`postgresql.environment`, for a server that `adopt undo` starts with pg_ctl"""
+    accepts_new_roles = False
+    """Whether an undo is possible under another primary. Otherwise each standby gets its original slot back."""
 
     def __init__(self, data_dir: Path) -> None:
         self.data_dir = data_dir

@@ -37,6 +37,8 @@ _LOCAL = "-c synchronous_commit=local"
 
 
 class Repmgr(Plain):
+    accepts_new_roles = True
+
     def __init__(self, file: Path) -> None:
         self._file = file
         self._settings = read_settings(host.present(file))
