@@ -84,18 +84,18 @@ def _check(client: Client, view: Document, config: NodeConfig) -> None:
             error.lines += (f"  if the other hosts have left while this one was down, {_BY_HAND}",)
         raise
     for member in view["members"]:
-        if member["name"] in adoption["stages"] and not member["raft"]["connected"]:
-            _warn_of_unreachable(member["name"], adoption["source"])
+        if not member["raft"]["connected"]:
+            _warn_of_unreachable(member["name"], adoption)
 
 
-def _warn_of_unreachable(name: str, source: str) -> None:
+def _warn_of_unreachable(name: str, adoption: Document) -> None:
     """Only warn, because a host that is permanently lost must not block the way back."""
     say(
         sys.stderr,
         f"  warning: {name} is unreachable, and cannot run `adopt undo` once the other hosts have left",
         f"  start its node first, or else {_BY_HAND}",
     )
-    if source == "patroni":
+    if adoption["source"] == "patroni" and name in adoption["stages"]:
         say(sys.stderr, "  without that host, Patroni stays paused and does not fail over until you resume it")
 
 
