@@ -1,4 +1,4 @@
-"""An operator who replaces and removes members through the real join server and request handler."""
+"""An operator who changes members and accepts a loss, through the real join server and request handler."""
 
 from concurrent.futures import Future
 from functools import partial
@@ -9,6 +9,7 @@ from appliance.cluster.access.commands import BindKey
 from appliance.cluster.access.values import MemberKey
 from appliance.cluster.api_tokens import digest
 from appliance.cluster.commands import IssueToken
+from appliance.cluster.progress import reached_lsn
 from appliance.cluster.records import JoinToken
 from appliance.cluster.values import NodeRole
 from appliance.ha.model import requests
@@ -112,17 +113,37 @@ class Operator:
         world, leader = self.world, self.world.leader()
         if leader is None:
             return
-        replica = Waiting(leader)
-        handler = request_handler.RequestHandler(replica, leader.host.node.coordinator.reports)
-        request = OperatorRequest(self._next("removal"), "operator", requests.Remove(name, force=True))
-        world.clock.host = leader.host
-        with patch.object(request_handler, "time", SimpleNamespace(monotonic=lambda: world.now_s, sleep=replica.sleep)):
-            answer = handler.handle(request)
+        answer = self._request(leader, "removal", requests.Remove(name, force=True))
         world.tell("operator", f"removal of {name}: {answer.outcome} {answer.code}")
         world.count(f"removal {answer.outcome}")
         if answer.outcome in {"accepted", "unknown"}:
             self._wait(self._random.uniform(0.0, 3.0))
             self._pending = world.hosts[name], self._next("key")
+
+    def fail_over_from_reverted_primary(self):
+        """The vote that the election needs counts for nothing (R13b), so only an accepted loss ends it."""
+        world, leader = self.world, self.world.leader()
+        state = leader and leader.view().state
+        reverted = next((host for host in world.hosts.values() if host.was_reverted), None)
+        if state is None or reverted is None or not _waits_for(state, reverted.name):
+            return
+        lacks_wal = reverted.directory.wal.end_lsn < reached_lsn(state, reverted.name, reverted.directory.incarnation)
+        if not lacks_wal or state.running_operation() is not None:
+            return
+        others = (host for host in world.hosts.values() if host is not reverted)
+        target = max(others, key=lambda host: (host.directory.wal.timeline, host.directory.wal.flushed))
+        failover = requests.Failover(target.name, allow_data_loss=True, cluster=state.name)
+        answer = self._request(leader, "failover", failover)
+        world.tell("operator", f"failover to {target.name} with an accepted loss: {answer.outcome} {answer.code}")
+        world.count(f"failover with an accepted loss {answer.outcome}")
+
+    def _request(self, leader, kind, request):
+        world, replica = self.world, Waiting(leader)
+        handler = request_handler.RequestHandler(replica, leader.host.node.coordinator.reports)
+        asked = OperatorRequest(self._next(kind), "operator", request)
+        world.clock.host = leader.host
+        with patch.object(request_handler, "time", SimpleNamespace(monotonic=lambda: world.now_s, sleep=replica.sleep)):
+            return handler.handle(asked)
 
     def _join(self, name, key):
         world, leader = self.world, self.world.leader()

@@ -7,6 +7,7 @@ from unittest.mock import patch
 from appliance.cluster.values import Position
 from appliance.frozen import replace
 from appliance.guard.client import Postmaster
+from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Durability
 from appliance.node.instance.convert import instance_seen, postmaster_seen, started_at
 from appliance.node.instance.readings import Details, ServerReading, SettingsReading, Upkeep
@@ -113,6 +114,8 @@ class Reader:
         return directory
 
     def checked(self, directory, instance, known_lsn):
+        if directory.kind is not DirectoryKind.CLUSTER:
+            return directory  # it has no control file
         reverted = known_lsn > self.host.directory.wal.end_lsn
         if reverted and not self.host.was_reverted:
             raise Violation(f"{self.host.name} counts as reverted, but has never lost flushed WAL")

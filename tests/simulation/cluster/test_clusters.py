@@ -42,6 +42,18 @@ def test_nothing_is_lost_and_there_is_a_primary_soon_after_healing(profile, seed
         checked(seed, profile)
 
 
+@pytest.mark.parametrize(
+    ("seed", "profile"),
+    [
+        pytest.param(110655196572, "operators", id="the election needs a reverted primary"),
+        pytest.param(110655196582, "modes", id="an asynchronous primary loses its guard and its node"),
+        pytest.param(110655198324, "priority", id="an isolated former primary loses its data directory"),
+    ],
+)
+def test_a_rare_situation_is_no_violation(seed, profile):
+    checked(seed, profile)
+
+
 def test_one_seed_is_one_run():
     once, again, other = checked(0, "modes"), World(0, "modes").run(), checked(1, "modes")
     assert once == again

@@ -240,8 +240,12 @@ class World:
         self.faults.heal()
         self.members.finish()
         begin_s = self.now_s
-        self._until(self.problem, HEAL_LIMIT_S)
+        self._until(self._problem_after_operator, HEAL_LIMIT_S)
         self.count("healed ms", int(1000 * (self.now_s - begin_s)))
+
+    def _problem_after_operator(self):
+        self.members.fail_over_from_reverted_primary()
+        return self.problem()
 
     def problem(self):
         """What is not as it should be when nothing breaks; empty when all is well."""
@@ -304,7 +308,10 @@ class World:
             self.faults.restart_later(host)
 
     def kill_guard(self, host):
+        """The kernel sends PostgreSQL SIGQUIT (R4). Where the lease fences, the node must stop it unaided."""
         if host.guard is not None:
+            if host.guard.server is not None and not self.profile.lease_fences:
+                host.guard.server.stop_now(0.0)
             host.guard.alive = False
             host.guard = None
             host.guard_stands_until_s = 0.0
