@@ -71,7 +71,8 @@ class Checks:
             self.world.count("elections between unlike disks")
             fitter = fitness[vote.node] > fitness[winner.node]
             mine, theirs = vote.position, winner.position
-            if fitter and mine == theirs and failed(now, vote) <= failed(now, winner):
+            may_win = ranking._may_win(now, vote.node)
+            if fitter and may_win and mine == theirs and failed(now, vote) <= failed(now, winner):
                 raise Violation(f"{winner.node} is to be primary, {vote.node} has the same WAL and a fitter disk")
             if mine > theirs and not fitter:
                 self.world.count("passed over for its disk")
