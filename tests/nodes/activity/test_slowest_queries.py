@@ -12,7 +12,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.router import WRITE, Router, current_pgbouncer
 from tests.lab.host import wait_until
 
-pytestmark = pytest.mark.timeout(600)
+pytestmark = [pytest.mark.timeout(600), pytest.mark.ordered]
 SLOW = 'SELECT pg_sleep(3) AS "planted\x1b[2Jtext"'
 
 

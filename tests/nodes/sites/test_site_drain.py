@@ -20,8 +20,8 @@ def test_a_site_switchover_cuts_no_transaction():
         east.config["pgbouncer"] |= {"drain_timeout": "20s", "pause_timeout": "600s"}
         sites.start()
         do(east, "config", "set", "pooled_sessions=pin")
-        sites.link()
         (pooler,) = stack.enter_context(poolers(sites.east))
+        sites.link()
         router = stack.enter_context(Router(sites.east, pgbouncer=current_pgbouncer()))
         with (
             Outcomes(router.dsn("sessions")) as sessions,
