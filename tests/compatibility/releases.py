@@ -33,6 +33,7 @@ RELEASES = (
     Release("0.3.0", "15df517bbf5dfd79e7c5151acfe227278a72be2b", state_format=3),
     Release("0.4.0", "b8e5f70fb5a2429558384ad1ee1fda6ebfbd2929", state_format=4),
     Release("0.5.0", "12473764f8e381e8a33a1f93035b6b76a30bf06a", state_format=5),
+    Release("0.6.0", "736a48ec1d561faeef297f2fe1fb462d1a25269a", state_format=6),
 )
 PREVIOUS = next(release for release in reversed(RELEASES) if release.version != __version__)
 PARAMETERS = tuple(pytest.param(each, marks=() if each is PREVIOUS else pytest.mark.slow) for each in RELEASES)
