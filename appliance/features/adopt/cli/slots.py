@@ -45,14 +45,18 @@ def wait_until_dropped(data_dir: Path, names: Collection[str]) -> None:
         time.sleep(_POLL_S)
 
 
-def restore(data_dir: Path, names: set[str], earlier: Mapping[str, bool] | None, *, same_roles: bool) -> list[str]:
+def restore(
+    data_dir: Path, names: set[str], old_names: set[str], earlier: Mapping[str, bool] | None, *, same_roles: bool
+) -> list[str]:
     """Drop those of `names` that the adoption has added, and create those again that a standby used before it.
 
+    The same roles add `old_names`: the node creates them all on the primary, also that of a cascading standby.
     Without `earlier`, which is the result of `read` before the adoption, nothing is changed.
     Return the error and the steps that it leaves to the operator, or no lines after a success.
     """
-    added = set() if earlier is None else names - earlier.keys()
-    needed = {name for name in names if earlier and earlier.get(name) and same_roles}
+    restored = names | old_names if same_roles else names
+    added = set() if earlier is None else restored - earlier.keys()
+    needed = {name for name in restored if earlier and earlier.get(name) and same_roles}
     until_s = time.monotonic() + _LIMIT_S
     while True:
         try:

@@ -20,6 +20,7 @@ from appliance.features.adopt.managers.host import Record
 from appliance.features.adopt.managers.plain import Plain, Return
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.originals import Originals
+from appliance.postgres.config.settings import HBA_FILE
 from appliance.postgres.datadir.directory import postmaster_pid
 from appliance.postgres.util.binaries import find
 
@@ -65,6 +66,8 @@ def undo(*, yes: bool, dry_run: bool) -> int:
             "Next: `appliance adopt undo` on each other host.",
             f"Then drop the roles {roles}, if they exist.",
         )
+    if record.undo.get("left_out"):
+        _advise_on_left_out(config, from_json(Return, record.undo))
     if slot_failure:  # reported last, because a slot must not keep a host from leaving
         message = f"{_WHAT}: {config.name} has left, but its server's replication slots could not be restored"
         raise CommandError(Code.FAILED, message, slot_failure)
@@ -77,6 +80,10 @@ def _check(client: Client, view: Document, config: NodeConfig) -> None:
         raise CommandError(Code.REFUSED, f"{_WHAT} refused: no adoption is in progress (adopt.not_begun)")
     if adoption is None or adoption["phase"] == "undone":
         return
+    if (primary := view["primary"]) in adoption["left_out"]:
+        reason = f"the primary {primary} was left out of the adoption, and lacks its old configuration"
+        hint = f"  switch over to {adoption['primary']} first"
+        raise CommandError(Code.REFUSED, f"{_WHAT} refused: {reason} (adopt.primary)", (hint,))
     try:
         passed(_WHAT, post(client, "undo", config.name, dry_run=True))
     except CommandError as error:
@@ -124,6 +131,8 @@ def _hand_back(client: Client, view: Document, config: NodeConfig) -> Return:
         restarted=bool(view["system_identifier"]),
         failed_over=view["timeline"] > adoption["timeline"],
         appliance_slots=tuple(sorted(own_slots)),
+        old_slots=tuple(sorted(adoption["old_slots"].values())),
+        left_out=config.name in adoption["left_out"],
     )
 
 
@@ -146,9 +155,31 @@ def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
         if (pid := _stopping_postmaster(data_dir)) is not None:
             say(sys.stderr, "  waiting for the shutdown of PostgreSQL")
             host.end_process(pid, signal.SIGINT, "PostgreSQL", data_dir)  # a smart shutdown might never end
-        manager.take_back(record, Originals(config.state_dir, data_dir), binaries, how)
+        if how.left_out and _is_clone(data_dir):
+            manager.stop_if_guarded(binaries)
+            record.reverse()
+        else:
+            manager.take_back(record, Originals(config.state_dir, data_dir), binaries, how)
     elif record.paused:  # `release` was interrupted before the adoption began
         manager.resume()
+
+
+def _is_clone(data_dir: Path) -> bool:
+    """A left-out standby gets the appliance's files only by `reinit`, which leaves no configuration to restore."""
+    with host.as_owner(data_dir):
+        return (data_dir / HBA_FILE).exists()
+
+
+def _advise_on_left_out(config: NodeConfig, how: Return) -> None:
+    is_clone = _is_clone(config.postgresql.data_dir)
+    state = "has the appliance's configuration, and stays stopped" if is_clone else "may not stream"
+    say(
+        sys.stderr,
+        f"  warning: {config.name} was left out of the adoption; its server {state}",
+        "  move its data directory aside, and create the standby again with the old manager",
+    )
+    if how.slot:
+        say(sys.stderr, f"  until then, its slot {how.slot} keeps WAL; drop that slot if the standby does not return")
 
 
 def _restore_slots(manager: Plain | None, record: Record) -> list[str]:
@@ -160,8 +191,12 @@ def _restore_slots(manager: Plain | None, record: Record) -> list[str]:
         return []
     names = set(how.appliance_slots)
     has_new_roles = how.failed_over and manager.accepts_new_roles
-    failure = slots.restore(manager.data_dir, names, record.slots, same_roles=not has_new_roles)
-    return failure or slots.check_upstream(manager.data_dir, names)
+    failure = slots.restore(manager.data_dir, names, set(how.old_slots), record.slots, same_roles=not has_new_roles)
+    failure = failure or slots.check_upstream(manager.data_dir, names)
+    # Only a warning, because an exit code would keep the playbook from returning the other standbys.
+    if not failure and how.slot and (lines := slots.check_upstream(manager.data_dir, {how.slot})):
+        say(sys.stderr, f"  warning: {lines[0].lstrip()}", *lines[1:])
+    return failure
 
 
 def _stopping_postmaster(data_dir: Path) -> int | None:

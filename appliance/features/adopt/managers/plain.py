@@ -60,6 +60,10 @@ class Return:
     """the primary has changed since the adoption, and may have changed back"""
     appliance_slots: tuple[str, ...] = ()
     """the slots that the appliance may have created"""
+    old_slots: tuple[str, ...] = ()
+    """the slots that the members used before the adoption"""
+    left_out: bool = False
+    """this host's standby was not adopted"""
 
 
 class Plain:

@@ -128,9 +128,9 @@ class Repmgr(Plain):
     def take_back(self, record: Record, originals: Originals, binaries: Binaries, how: Return) -> None:
         if how.member in how.members:
             super().take_back(record, originals, binaries, how)
-        else:  # the witness, whose server was never adopted
+        else:  # the witness or a left-out standby, whose server was never adopted
             record.reverse()
-        if how.failed_over:
+        if how.failed_over and not how.left_out:
             self._register(how)
         if record.daemon and self._daemon() is None:
             start_daemon(record, "repmgrd")
