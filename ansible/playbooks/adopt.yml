@@ -80,7 +80,15 @@
           ansible.builtin.command: "{{ _appliance_command }} adopt {{ step }} --yes"
           when: early.rc | d(0) != 0
           throttle: 1
+          register: late
           changed_when: true
+
+        - name: Show the warnings of the undo
+          ansible.builtin.debug:
+            msg: "{{ said.splitlines() }}"
+          when: "appliance_adopt_step == 'undo' and 'warning:' in said"
+          vars:
+            said: "{{ late.stderr | d(early.stderr | d('')) }}"
 
     - name: Restart the servers under their guards
       ansible.builtin.command: "{{ _appliance_command }} adopt --yes {{ _appliance_timeout | join }} {{ accepts }}"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.harness.old_clusters import PlainCluster, RepmgrCluster, expect
+from tests.harness.old_clusters import PatroniCluster, PlainCluster, RepmgrCluster, expect
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -41,6 +41,23 @@ def wait_for_standbys(cluster):
     cluster.wait_until(is_ready, 60, "both standbys stream")
 
 
+def adopt_without(cluster, standby):
+    first = cluster["n1"]
+    cluster.plan().watch()
+    cluster.release()
+    set_upstream(standby, "")
+    cluster.wait_until(lambda: not standby.order("TABLE pg_stat_wal_receiver"), 30, "the standby stops streaming")
+    first.command("adopt", "--yes", "--accept", "adopt.standby", "--timeout", "90s", limit_s=120)
+    assert (cluster.adoption()["phase"], cluster.adoption()["left_out"]) == ("adopted", [standby.name])
+
+
+def reinitialize(cluster, standby):
+    cluster.run("pg_ctl", "stop", "-m", "fast", "-D", standby.data_dir)
+    reinit = ("reinit", standby.name, "--yes")
+    cluster.wait_until(lambda: cluster["n1"].command(*reinit, limit_s=120).returncode == 0, 60, "reinit")
+    wait_for_standbys(cluster)
+
+
 @pytest.mark.parametrize("order", [("n2", "n3"), ("n3", "n2")], ids=["upstream first", "upstream last"])
 def test_a_cascading_standby_gets_its_slot_back_on_its_upstream(order):
     with CascadingCluster() as cluster:
@@ -60,25 +77,42 @@ def test_a_cascading_standby_gets_its_slot_back_on_its_upstream(order):
 def test_a_reinitialized_standby_is_stopped_and_cannot_be_the_primary_of_an_undo():
     with RepmgrCluster() as cluster:
         first, second, third = cluster.build()
-        cluster.plan().watch()
-        set_upstream(third, "")
-        cluster.wait_until(lambda: not slots(first)["repmgr_slot_3"], 30, "n3 stops streaming")
-        cluster.release("--accept", "adopt.standby")
-        first.command("adopt", "--yes", "--accept", "adopt.standby", "--timeout", "90s", limit_s=120)
-        cluster.run("pg_ctl", "stop", "-m", "fast", "-D", third.data_dir)
-        cluster.wait_until(lambda: first.command("reinit", "n3", "--yes", limit_s=120).returncode == 0, 60, "reinit")
-        wait_for_standbys(cluster)
+        adopt_without(cluster, third)
+        reinitialize(cluster, third)
         cluster.wait_until(lambda: first.command("switchover", "--to", "n3", "--yes").returncode == 0, 60, "switchover")
         wait_for_standbys(cluster)
         assert "switch over to n1 first" in undo(third, 4)
         assert cluster.adoption()["phase"] == "adopted"
 
-        cluster.wait_until(lambda: first.command("switchover", "--to", "n1", "--yes").returncode == 0, 60, "switchover")
+        cluster.wait_until(lambda: first.command("switchover", "--to", "n2", "--yes").returncode == 0, 60, "switchover")
         wait_for_standbys(cluster)
+        undo(second)
+        undo(first)
+        said = undo(third)
+        assert ("is stopped" in said, "repmgr_slot_3 keeps WAL" in said) == (True, True)
+        assert (third.postmaster, cluster.file(third).exists()) == (None, True)
+        second.sql("CREATE TABLE after_undo AS SELECT 1")
+        cluster.wait_until(lambda: first.sql("TABLE after_undo") == [(1,)], 30, "n1 replays the table")
+
+
+def test_patroni_takes_a_reinitialized_standby_back():
+    with PatroniCluster() as cluster:
+        cluster.build()
+        first, _, third = cluster
+        adopt_without(cluster, third)
+        reinitialize(cluster, third)
+        cluster.undo()
+        first.sql("CREATE TABLE after_undo AS SELECT 1")
+        cluster.wait_until(lambda: third.sql("TABLE after_undo") == [(1,)], 60, "n3 replays the table")
+        assert not (third.data_dir / "appliance.conf").exists()
+
+
+def test_a_left_out_standby_that_was_not_reinitialized_keeps_running():
+    with PlainCluster() as cluster:
+        first, second, third = cluster.build("ANY 1 (n2, n3)")
+        adopt_without(cluster, third)
+        postmaster = third.postmaster
         undo(first)
         undo(second)
-        said = undo(third)
-        assert ("stays stopped" in said, "repmgr_slot_3 keeps WAL" in said) == (True, True)
-        assert (third.postmaster, cluster.file(third).exists()) == (None, True)
-        first.sql("CREATE TABLE after_undo AS SELECT 1")
-        cluster.wait_until(lambda: second.sql("TABLE after_undo") == [(1,)], 30, "n2 replays the table")
+        assert "may not stream" in undo(third)
+        assert (third.running, third.postmaster) == (False, postmaster)

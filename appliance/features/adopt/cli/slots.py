@@ -92,7 +92,7 @@ def check_upstream(data_dir: Path, names: set[str]) -> list[str]:
             last_receiver = receiver
             lines = [
                 f"  this standby does not stream through its slot {slot}",
-                "  create that physical slot on its upstream, if it is missing; the server's log has the cause",
+                "  run the undo on its upstream, or create that physical slot there; the server's log has the cause",
             ]
         if time.monotonic() > until_s:
             return lines

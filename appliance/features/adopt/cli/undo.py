@@ -19,8 +19,8 @@ from appliance.features.adopt.managers import host
 from appliance.features.adopt.managers.host import Record
 from appliance.features.adopt.managers.plain import Plain, Return
 from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
+from appliance.postgres.config.include import INCLUDE_FILE
 from appliance.postgres.config.originals import Originals
-from appliance.postgres.config.settings import HBA_FILE
 from appliance.postgres.datadir.directory import postmaster_pid
 from appliance.postgres.util.binaries import find
 
@@ -114,7 +114,9 @@ def _hand_back(client: Client, view: Document, config: NodeConfig) -> Return:
     def let_go() -> Document | None:
         seen = client.cluster()
         undone = seen["adoption"]["phase"] == "undone"
-        return seen if undone and (seen["rule"] == "hand_back" or not seen["system_identifier"]) else None
+        only_watches = config.name in seen["adoption"]["left_out"] and seen["rule"] == "watch_server"
+        is_idle = seen["rule"] == "hand_back" or only_watches or not seen["system_identifier"]
+        return seen if undone and is_idle else None
 
     view = host.wait_for(let_go, "the node to stop managing its server", 30)
     adoption = view["adoption"]
@@ -155,7 +157,7 @@ def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
         if (pid := _stopping_postmaster(data_dir)) is not None:
             say(sys.stderr, "  waiting for the shutdown of PostgreSQL")
             host.end_process(pid, signal.SIGINT, "PostgreSQL", data_dir)  # a smart shutdown might never end
-        if how.left_out and _is_clone(data_dir):
+        if how.left_out and not manager.accepts_clone and _is_clone(data_dir):
             manager.stop_if_guarded(binaries)
             record.reverse()
         else:
@@ -167,19 +169,18 @@ def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
 def _is_clone(data_dir: Path) -> bool:
     """A left-out standby gets the appliance's files only by `reinit`, which leaves no configuration to restore."""
     with host.as_owner(data_dir):
-        return (data_dir / HBA_FILE).exists()
+        return (data_dir / INCLUDE_FILE).exists()
 
 
 def _advise_on_left_out(config: NodeConfig, how: Return) -> None:
-    is_clone = _is_clone(config.postgresql.data_dir)
-    state = "has the appliance's configuration, and stays stopped" if is_clone else "may not stream"
-    say(
-        sys.stderr,
-        f"  warning: {config.name} was left out of the adoption; its server {state}",
-        "  move its data directory aside, and create the standby again with the old manager",
-    )
+    if _is_clone(config.postgresql.data_dir):
+        found = "its server has the appliance's configuration, and is stopped"
+        advice = "move its data directory aside before anything starts it, and create the standby again"
+    else:
+        found, advice = "its server may not stream", "check that, and if necessary create the standby again"
+    say(sys.stderr, f"  warning: {config.name} was left out of the adoption; {found}", f"  {advice}")
     if how.slot:
-        say(sys.stderr, f"  until then, its slot {how.slot} keeps WAL; drop that slot if the standby does not return")
+        say(sys.stderr, f"  its slot {how.slot} keeps WAL while it does not stream; drop that if it does not return")
 
 
 def _restore_slots(manager: Plain | None, record: Record) -> list[str]:

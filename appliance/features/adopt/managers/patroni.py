@@ -39,6 +39,7 @@ _NOT_RUNNING = "Patroni is not running, so its environment variables are unknown
 
 class Patroni(Plain):
     accepts_new_roles = True
+    accepts_clone = True
 
     def __init__(self, file: Path, planned: Settings | None = None) -> None:
         """`planned` has what node.yml knows, under Patroni's keys. It replaces a stopped Patroni's variables."""

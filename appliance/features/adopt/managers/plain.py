@@ -71,6 +71,8 @@ class Plain:
     """`postgresql.environment`, for a server that `adopt undo` starts with pg_ctl"""
     accepts_new_roles = False
     """Whether an undo is possible under another primary. Otherwise each standby gets its original slot back."""
+    accepts_clone = False
+    """Whether it configures a server that the appliance has cloned, and that has no original files."""
 
     def __init__(self, data_dir: Path) -> None:
         self.data_dir = data_dir
