@@ -116,3 +116,14 @@ def test_a_left_out_standby_that_was_not_reinitialized_keeps_running():
         undo(second)
         assert "may not stream" in undo(third)
         assert (third.running, third.postmaster) == (False, postmaster)
+
+
+def test_the_undo_of_a_stopped_left_out_standby_does_not_wait_for_repmgrd():
+    with RepmgrCluster() as cluster:
+        first, second, third = cluster.build()
+        adopt_without(cluster, third)
+        cluster.run("pg_ctl", "stop", "-m", "fast", "-D", third.data_dir)
+        undo(first)
+        undo(second)
+        assert "may not stream" in undo(third)
+        assert (third.running, third.postmaster, cluster.file(third).exists()) == (False, None, True)

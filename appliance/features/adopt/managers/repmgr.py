@@ -130,6 +130,8 @@ class Repmgr(Plain):
             super().take_back(record, originals, binaries, how)
         else:  # the witness or a left-out standby, whose server was never adopted
             record.reverse()
+        if how.left_out and postmaster_pid(self.data_dir) is None:
+            return  # repmgrd cannot start without its server
         if how.failed_over and not how.left_out:
             self._register(how)
         if record.daemon and self._daemon() is None:
