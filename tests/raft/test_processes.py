@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+from tests.raft.conftest import eventually
 from tests.raft.processes import Processes, Writers, lost_or_doubled
 
 
@@ -18,8 +19,13 @@ def processes(cluster, tmp_path):
 
 
 def check(processes, writers):
+    """Let the writers make progress after the last fault, and then compare."""
+    enough = len(writers.acknowledged) + 50
+    try:
+        eventually(lambda: len(writers.acknowledged) > enough, 60)
+    finally:
+        writers.stop()
     assert lost_or_doubled([processes.state(name) for name in processes.members], writers.acknowledged) is None
-    assert len(writers.acknowledged) > 50
 
 
 def test_r1_killing_the_leader_loses_nothing(processes):
@@ -31,8 +37,6 @@ def test_r1_killing_the_leader_loses_nothing(processes):
         processes.kill(leader)
         processes.start(leader)
         processes.leader()
-    time.sleep(0.5)
-    writers.stop()
     check(processes, writers)
 
 
@@ -45,8 +49,6 @@ def test_r1_killing_all_at_once_loses_nothing(processes):
         processes.kill(*processes.members)
         processes.start()
         processes.leader()
-    time.sleep(0.5)
-    writers.stop()
     check(processes, writers)
 
 

@@ -79,12 +79,16 @@ def test_who_is_woken_by_an_event_finds_it_in_the_view(cluster, wait):
     cluster.running["n3"] = late
     late.start()
     cluster.start("n1", "n2")
+
+    def applied():
+        return [(event.index, in_view) for event, in_view in seen if isinstance(event, StateApplied)]
+
     for number in range(20):
-        cluster.propose("n1", b"%d" % number)
-    wait(lambda: len(late.view().state) == 20)
-    applied = [(event.index, shown) for event, shown in seen if isinstance(event, StateApplied)]
-    assert len(applied) > 10
-    assert [pair for pair in applied if pair[1] < pair[0]] == []
+        index = cluster.propose("n1", b"%d" % number).index
+        # Wait for each event, because a follower that lags applies several commands with one.
+        wait(lambda index=index: any(reported >= index for reported, _ in applied()))
+    assert len(applied()) >= 20
+    assert [pair for pair in applied() if pair[1] < pair[0]] == []
 
 
 def test_a_refusal_is_the_same_everywhere_and_changes_nothing(cluster, wait):
