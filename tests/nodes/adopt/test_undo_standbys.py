@@ -127,3 +127,46 @@ def test_the_undo_of_a_stopped_left_out_standby_does_not_wait_for_repmgrd():
         undo(second)
         assert "may not stream" in undo(third)
         assert (third.running, third.postmaster, cluster.file(third).exists()) == (False, None, True)
+
+
+def move_data_aside(cluster, standby):
+    aside = standby.data_dir.with_name("aside")
+    cluster.run("pg_ctl", "stop", "-m", "fast", "-D", standby.data_dir)
+    standby.data_dir.rename(aside)
+    return aside
+
+
+@pytest.mark.parametrize("kind", [PlainCluster, RepmgrCluster, PatroniCluster], ids=["plain", "repmgr", "patroni"])
+def test_a_left_out_standby_without_a_data_directory_leaves(kind):
+    with kind() as cluster:
+        first, second, third = cluster.build()
+        adopt_without(cluster, third)
+        undo(first)
+        aside = move_data_aside(cluster, third)  # before the first undo, the node would clone the primary
+        undo(second)
+        said = undo(third)
+        assert "has no database, so nothing was started" in said
+        assert not third.running
+        assert (aside / "PG_VERSION").exists()
+        assert not list(third.directory.glob("*.before-appliance"))
+        first.sql("CREATE TABLE after_undo AS SELECT 1")
+        cluster.wait_until(lambda: second.sql("TABLE after_undo") == [(1,)], 60, "n2 replays the table")
+
+
+def test_an_adopted_standby_without_a_data_directory_is_refused_until_that_is_back():
+    with PlainCluster() as cluster:
+        first, second, third = cluster.build("ANY 1 (n2, n3)")
+        cluster.plan().watch()
+        cluster.release()
+        cluster.adopt()
+        wait_for_standbys(cluster)
+        undo(first)
+        aside = move_data_aside(cluster, third)
+        assert "has no database to return" in undo(third, 4)
+        assert third.running
+
+        aside.rename(third.data_dir)
+        undo(third)
+        undo(second)
+        first.sql("CREATE TABLE after_undo AS SELECT 1")
+        cluster.wait_until(lambda: third.sql("TABLE after_undo") == [(1,)], 60, "n3 replays the table")

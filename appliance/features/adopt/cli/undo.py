@@ -78,7 +78,14 @@ def _check(client: Client, view: Document, config: NodeConfig) -> None:
     adoption = view["adoption"]
     if adoption is None and view["system_identifier"]:
         raise CommandError(Code.REFUSED, f"{_WHAT} refused: no adoption is in progress (adopt.not_begun)")
-    if adoption is None or adoption["phase"] == "undone":
+    if adoption is None:
+        return
+    is_adopted = config.name in adoption["stages"] and config.name not in adoption["left_out"]
+    if is_adopted and not _has_data(config.postgresql.data_dir):
+        reason = f"{config.postgresql.data_dir} has no database to return"
+        hint = f"  put the data directory back, or {_BY_HAND}"
+        raise CommandError(Code.REFUSED, f"{_WHAT} refused: {reason} (adopt.server)", (hint,))
+    if adoption["phase"] == "undone":
         return
     if (primary := view["primary"]) in adoption["left_out"]:
         reason = f"the primary {primary} was left out of the adoption, and lacks its old configuration"
@@ -121,7 +128,7 @@ def _hand_back(client: Client, view: Document, config: NodeConfig) -> Return:
     view = host.wait_for(let_go, "the node to stop managing its server", 30)
     adoption = view["adoption"]
     own_slots = slots.appliance_slots(member["name"] for member in view["members"])
-    if config.name in adoption["stages"] and view["system_identifier"]:
+    if config.name in adoption["stages"] and view["system_identifier"] and _has_data(config.postgresql.data_dir):
         slots.wait_until_dropped(config.postgresql.data_dir, own_slots)
     primary = next(member for member in view["members"] if member["name"] == adoption["primary"])
     return Return(
@@ -157,7 +164,9 @@ def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
         if (pid := _stopping_postmaster(data_dir)) is not None:
             say(sys.stderr, "  waiting for the shutdown of PostgreSQL")
             host.end_process(pid, signal.SIGINT, "PostgreSQL", data_dir)  # a smart shutdown might never end
-        if how.left_out and not manager.accepts_clone and _is_clone(data_dir):
+        if how.left_out and not _has_data(data_dir):
+            record.reverse()
+        elif how.left_out and not manager.accepts_clone and _is_clone(data_dir):
             manager.stop_if_guarded(binaries)
             record.reverse()
         else:
@@ -168,16 +177,30 @@ def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
 
 def _is_clone(data_dir: Path) -> bool:
     """A left-out standby gets the appliance's files only by `reinit`, which leaves no configuration to restore."""
-    with host.as_owner(data_dir):
-        return (data_dir / INCLUDE_FILE).exists()
+    return _contains(data_dir, INCLUDE_FILE)
+
+
+def _has_data(data_dir: Path) -> bool:
+    return _contains(data_dir, "PG_VERSION")
+
+
+def _contains(data_dir: Path, name: str) -> bool:
+    with suppress(FileNotFoundError), host.as_owner(data_dir):
+        return (data_dir / name).exists()
+    return False
 
 
 def _advise_on_left_out(config: NodeConfig, how: Return) -> None:
-    if _is_clone(config.postgresql.data_dir):
+    data_dir = config.postgresql.data_dir
+    if not _has_data(data_dir):
+        found = f"{data_dir} has no database, so nothing was started"
+        advice = "create the standby again with the old manager"
+    elif _is_clone(data_dir):
         found = "its server has the appliance's configuration, and is stopped"
         advice = "move its data directory aside before anything starts it, and create the standby again"
     else:
-        found, advice = "its server may not stream", "check that, and if necessary create the standby again"
+        found = "its server may not stream"
+        advice = "check that, and if necessary create the standby again"
     say(sys.stderr, f"  warning: {config.name} was left out of the adoption; {found}", f"  {advice}")
     if how.slot:
         say(sys.stderr, f"  its slot {how.slot} keeps WAL while it does not stream; drop that if it does not return")
