@@ -4,7 +4,17 @@ It knows nothing of the product's list of remedies, so it also finds those that 
 """
 
 from appliance.frozen import replace
-from appliance.ha.model.actions import ApplySettings, FinishJob, Follow, Promote, Propose, StopPostgres
+from appliance.ha.model.actions import (
+    ApplySettings,
+    Checkpoint,
+    FinishJob,
+    Follow,
+    Promote,
+    Propose,
+    StartPrimary,
+    StartStandby,
+    StopPostgres,
+)
 from appliance.node.agent.executor import Executor
 from tests.simulation.raft.checks import Violation
 
@@ -62,7 +72,7 @@ class WatchedExecutor(Executor):
         return done
 
     def _has_succeeded(self, action, seen):
-        """A signal that was sent has not succeeded while PostgreSQL is frozen, still works on it, or refuses it."""
+        """A request that was sent has not succeeded while PostgreSQL is frozen, still works on it, or refuses it."""
         host = self._host
         if max(host.postgres_stands_until_s, host.disk_stands_until_s) > self._world.now_s:
             return False
@@ -71,6 +81,10 @@ class WatchedExecutor(Executor):
                 return seen.promoting_s is None
             case StopPostgres():
                 return seen.stopping_s is None
+            case Checkpoint():
+                return host.checkpoints_fail_until_s <= self._world.now_s
+            case StartPrimary() | StartStandby():
+                return host.starts_fail_until_s <= self._world.now_s
             case Follow() | ApplySettings():
                 return host.server is None or host.server.bad_line != "permanent"
         return True

@@ -7,7 +7,9 @@ from appliance.ha.agent import remedies
 from appliance.ha.leader import raft_membership
 from appliance.node.membership import join_server
 from tests.model.clauses import constant, everywhere
+from tests.simulation.cluster.effects import REPEATS
 from tests.simulation.cluster.profiles import Profile
+from tests.simulation.cluster.wal import Directory
 from tests.simulation.cluster.world import World, lines
 from tests.simulation.raft.checks import Violation
 
@@ -70,3 +72,40 @@ def test_the_endless_rewind_of_0_5_0_is_an_action_without_effect(monkeypatch):
     EVERY_REWIND_HELPS(monkeypatch)
     violation = World(1, "directed", profile=RESTORED).run().violation
     assert "times on n2 and changed nothing" in violation
+
+
+def fail_over(*faults):
+    """Lose the primary's host while the given faults last for a minute on each host."""
+    world = World(1, "directed", profile=Profile("directed", document=DOCUMENT))
+    with world.formed():
+        old = world.primary().host
+        for host in world.hosts.values():
+            for fault in faults:
+                setattr(host, fault, world.now_s + 60.0)
+            if host is not old and "starts_fail_until_s" in faults:
+                host.server.end()
+        world.power_off(old)
+        world.schedule.run(world.now_s + 70.0)
+        world.start(old.name)
+        world.until(lambda: not world.problem(), 120.0)
+    return world
+
+
+@pytest.mark.parametrize(
+    ("fault", "event"),
+    [("checkpoints_fail_until_s", "checkpoint failed"), ("starts_fail_until_s", "start failed")],
+)
+def test_an_action_that_fails_again_and_again_does_not_count_as_a_success(fault, event):
+    assert fail_over(fault).counts[event] > REPEATS
+
+
+def test_a_checkpoint_that_succeeds_without_effect_is_a_violation(monkeypatch):
+    complete = Directory.checkpoint
+
+    def only_on_the_first_timeline(directory):
+        if directory.wal.timeline == 1:
+            complete(directory)
+
+    monkeypatch.setattr(Directory, "checkpoint", only_on_the_first_timeline)
+    with pytest.raises(Violation, match=r"Checkpoint.* changed nothing"):
+        fail_over()
