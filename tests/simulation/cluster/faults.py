@@ -173,6 +173,9 @@ class Faults:
         """The guard is the first to run again. Where the lease fences no longer than that: see safety.md."""
         if self.world.profile.lease_fences:
             long_s = min(long_s, 1.5)
+            deadline = host.guard and host.guard.deadline
+            if deadline is not None:  # the node may have stopped renewing its lease long before
+                long_s = min(long_s, max(0.0, deadline.at_s - host.clock()) / host.rate)
         until_s = self.world.now_s + long_s
         host.agent_stands_until_s = host.postgres_stands_until_s = until_s
         host.guard_stands_until_s = until_s - 0.01
