@@ -409,7 +409,14 @@ class RepmgrCluster(PlainCluster):
         """repmgrd exits if its server is down, or is not registered in its present role."""
         role = "SELECT active AND (type = 'standby') = pg_is_in_recovery() FROM repmgr.nodes WHERE node_name = '{}'"
         place = ["-h", node.socket_dir, "-p", node.place.postgres_port, "-d", "repmgr", "-XAtc", role.format(node.name)]
-        self.wait_until(lambda: self.run("psql", *place, check=False).stdout == "t\n", 120, "the server is registered")
+
+        def is_registered():
+            return self.run("psql", *place, check=False).stdout == "t\n"
+
+        # A test may leave the server stopped. A timeout in the supervising thread would then fail a later test.
+        self.wait_until(lambda: self.over.is_set() or is_registered(), 120, "the server is registered")
+        if self.over.is_set():
+            return None
         argv = [str(self.binaries.directory / "repmgrd"), "-f", str(self.file(node)), "--daemonize=false"]
         return self.spawn(argv, node.directory, "repmgrd.log", env={"HOME": str(node.directory)}, **AS_POSTGRES)
 
