@@ -1,5 +1,7 @@
 """`adopt undo` with standbys that do not simply stream from the primary."""
 
+import signal
+
 import pytest
 
 from tests.harness.old_clusters import PatroniCluster, PlainCluster, RepmgrCluster, expect
@@ -118,21 +120,27 @@ def test_a_left_out_standby_that_was_not_reinitialized_keeps_running():
         assert (third.running, third.postmaster) == (False, postmaster)
 
 
-def test_the_undo_of_a_stopped_left_out_standby_does_not_wait_for_repmgrd():
+@pytest.mark.parametrize("runs", [False, True], ids=["stopped", "refuses connections"])
+def test_the_undo_does_not_wait_for_repmgrd_without_its_server(runs):
     with RepmgrCluster() as cluster:
         first, second, third = cluster.build()
         adopt_without(cluster, third)
-        cluster.run("pg_ctl", "stop", "-m", "fast", "-D", third.data_dir)
+        if runs:
+            third.order("ALTER SYSTEM SET hot_standby = off")
+        action = "restart" if runs else "stop"
+        cluster.run("pg_ctl", action, "-m", "fast", "-D", third.data_dir, "-l", third.directory / "old.log")
         undo(first)
         undo(second)
-        assert "may not stream" in undo(third)
-        assert (third.running, third.postmaster, cluster.file(third).exists()) == (False, None, True)
+        said = undo(third)
+        assert "may not stream" in said
+        assert "repmgrd was not started" in said
+        assert (third.running, third.postmaster is not None, cluster.file(third).exists()) == (False, runs, True)
 
 
-def move_data_aside(cluster, standby):
-    aside = standby.data_dir.with_name("aside")
-    cluster.run("pg_ctl", "stop", "-m", "fast", "-D", standby.data_dir)
-    standby.data_dir.rename(aside)
+def move_data_aside(cluster, node):
+    aside = node.data_dir.with_name("aside")
+    cluster.run("pg_ctl", "stop", "-m", "fast", "-D", node.data_dir)
+    node.data_dir.rename(aside)
     return aside
 
 
@@ -144,7 +152,10 @@ def test_a_left_out_standby_without_a_data_directory_leaves(kind):
         undo(first)
         aside = move_data_aside(cluster, third)  # before the first undo, the node would clone the primary
         undo(second)
+        unfinished = third.data_dir.with_name("data.new")
+        unfinished.mkdir()
         said = undo(third)
+        assert f"{unfinished} is left from an unfinished base backup" in said
         assert "has no database, so nothing was started" in said
         assert not third.running
         assert (aside / "PG_VERSION").exists()
@@ -153,7 +164,7 @@ def test_a_left_out_standby_without_a_data_directory_leaves(kind):
         cluster.wait_until(lambda: second.sql("TABLE after_undo") == [(1,)], 60, "n2 replays the table")
 
 
-def test_an_adopted_standby_without_a_data_directory_is_refused_until_that_is_back():
+def test_an_adopted_standby_without_data_is_returned_once_that_is_back():
     with PlainCluster() as cluster:
         first, second, third = cluster.build("ANY 1 (n2, n3)")
         cluster.plan().watch()
@@ -162,11 +173,29 @@ def test_an_adopted_standby_without_a_data_directory_is_refused_until_that_is_ba
         wait_for_standbys(cluster)
         undo(first)
         aside = move_data_aside(cluster, third)
-        assert "has no database to return" in undo(third, 4)
-        assert third.running
+        assert "has no database to return" in undo(third, 1)
+        cluster.run("mkdir", third.data_dir)
+        assert "has no database to return" in undo(third, 1)
+        assert list(third.data_dir.iterdir()) == []
 
         aside.rename(third.data_dir)
         undo(third)
         undo(second)
         first.sql("CREATE TABLE after_undo AS SELECT 1")
         cluster.wait_until(lambda: third.sql("TABLE after_undo") == [(1,)], 60, "n3 replays the table")
+
+
+def test_the_standbys_can_leave_when_the_primary_has_lost_its_data_after_the_release():
+    with PlainCluster() as cluster:
+        first, second, third = cluster.build()
+        cluster.plan().watch()
+        cluster.release()
+        first.tell(signal.SIGSTOP)  # or the node might start the server again
+        try:
+            move_data_aside(cluster, first)
+        finally:
+            first.tell(signal.SIGCONT)
+        assert "has no database to return" in undo(first, 1)
+        undo(second)
+        undo(third)
+        assert (second.running, third.running) == (False, False)

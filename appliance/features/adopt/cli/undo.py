@@ -1,5 +1,6 @@
 """`appliance adopt undo`: return this host's server to its old manager. Every step can be repeated after a kill."""
 
+import os
 import signal
 import sys
 import time
@@ -22,6 +23,7 @@ from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.include import INCLUDE_FILE
 from appliance.postgres.config.originals import Originals
 from appliance.postgres.datadir.directory import postmaster_pid
+from appliance.postgres.datadir.swap import new_copy
 from appliance.postgres.util.binaries import find
 
 _WHAT = "adopt undo"
@@ -66,6 +68,8 @@ def undo(*, yes: bool, dry_run: bool) -> int:
             "Next: `appliance adopt undo` on each other host.",
             f"Then drop the roles {roles}, if they exist.",
         )
+    if os.path.exists(copy := new_copy(config.postgresql.data_dir)):
+        say(sys.stderr, f"  warning: {copy} is left from an unfinished base backup; remove it to free the disk space")
     if record.undo.get("left_out"):
         _advise_on_left_out(config, from_json(Return, record.undo))
     if slot_failure:  # reported last, because a slot must not keep a host from leaving
@@ -78,14 +82,7 @@ def _check(client: Client, view: Document, config: NodeConfig) -> None:
     adoption = view["adoption"]
     if adoption is None and view["system_identifier"]:
         raise CommandError(Code.REFUSED, f"{_WHAT} refused: no adoption is in progress (adopt.not_begun)")
-    if adoption is None:
-        return
-    is_adopted = config.name in adoption["stages"] and config.name not in adoption["left_out"]
-    if is_adopted and not _has_data(config.postgresql.data_dir):
-        reason = f"{config.postgresql.data_dir} has no database to return"
-        hint = f"  put the data directory back, or {_BY_HAND}"
-        raise CommandError(Code.REFUSED, f"{_WHAT} refused: {reason} (adopt.server)", (hint,))
-    if adoption["phase"] == "undone":
+    if adoption is None or adoption["phase"] == "undone":
         return
     if (primary := view["primary"]) in adoption["left_out"]:
         reason = f"the primary {primary} was left out of the adoption, and lacks its old configuration"
@@ -128,7 +125,7 @@ def _hand_back(client: Client, view: Document, config: NodeConfig) -> Return:
     view = host.wait_for(let_go, "the node to stop managing its server", 30)
     adoption = view["adoption"]
     own_slots = slots.appliance_slots(member["name"] for member in view["members"])
-    if config.name in adoption["stages"] and view["system_identifier"] and _has_data(config.postgresql.data_dir):
+    if config.name in adoption["stages"] and view["system_identifier"] and host.has_data(config.postgresql.data_dir):
         slots.wait_until_dropped(config.postgresql.data_dir, own_slots)
     primary = next(member for member in view["members"] if member["name"] == adoption["primary"])
     return Return(
@@ -164,7 +161,7 @@ def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
         if (pid := _stopping_postmaster(data_dir)) is not None:
             say(sys.stderr, "  waiting for the shutdown of PostgreSQL")
             host.end_process(pid, signal.SIGINT, "PostgreSQL", data_dir)  # a smart shutdown might never end
-        if how.left_out and not _has_data(data_dir):
+        if how.left_out and not host.has_data(data_dir):
             record.reverse()
         elif how.left_out and not manager.accepts_clone and _is_clone(data_dir):
             manager.stop_if_guarded(binaries)
@@ -177,22 +174,12 @@ def _return(config: NodeConfig, manager: Plain | None, record: Record) -> None:
 
 def _is_clone(data_dir: Path) -> bool:
     """A left-out standby gets the appliance's files only by `reinit`, which leaves no configuration to restore."""
-    return _contains(data_dir, INCLUDE_FILE)
-
-
-def _has_data(data_dir: Path) -> bool:
-    return _contains(data_dir, "PG_VERSION")
-
-
-def _contains(data_dir: Path, name: str) -> bool:
-    with suppress(FileNotFoundError), host.as_owner(data_dir):
-        return (data_dir / name).exists()
-    return False
+    return host.contains(data_dir, INCLUDE_FILE)
 
 
 def _advise_on_left_out(config: NodeConfig, how: Return) -> None:
     data_dir = config.postgresql.data_dir
-    if not _has_data(data_dir):
+    if not host.has_data(data_dir):
         found = f"{data_dir} has no database, so nothing was started"
         advice = "create the standby again with the old manager"
     elif _is_clone(data_dir):

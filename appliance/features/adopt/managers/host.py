@@ -105,6 +105,17 @@ def present(path: Path) -> Path:
     return retired(path) if not path.exists() and retired(path).exists() else path
 
 
+def contains(data_dir: Path, name: str) -> bool:
+    """Return whether the data directory exists and has that file."""
+    with suppress(FileNotFoundError), as_owner(data_dir):
+        return (data_dir / name).exists()
+    return False
+
+
+def has_data(data_dir: Path) -> bool:
+    return contains(data_dir, "PG_VERSION")
+
+
 def unit_of(pid: int, *names: str) -> str:
     """Return the service that runs this process: it is the main process, or the unit's name starts with one of `names`.
 

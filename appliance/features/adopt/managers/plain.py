@@ -114,6 +114,10 @@ class Plain:
 
     def take_back(self, record: Record, originals: Originals, binaries: Binaries, how: Return) -> None:
         """Return the server, once the node process has ended."""
+        if not host.has_data(self.data_dir):  # the saved files would keep pg_basebackup from using the directory
+            hint = "  put the data directory back and run the command again, or return this host by hand"
+            where = '  see "A host that missed the undo" in docs/how-to/migrate-from-patroni.md'
+            raise CommandError(Code.FAILED, f"{self.data_dir} has no database to return", (hint, where))
         self.stop_if_guarded(binaries)
         with host.as_owner(self.data_dir):
             originals.restore()

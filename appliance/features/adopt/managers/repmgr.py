@@ -1,6 +1,7 @@
 """repmgr, through its configuration file, its tables and its command line."""
 
 import shutil
+import sys
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
@@ -10,6 +11,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 from psycopg.errors import ProgrammingError
 
 from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.output import say
 from appliance.cluster.addresses import split_address
 from appliance.features.adopt.managers import host, repmgr_config
 from appliance.features.adopt.managers.conf_file import read_settings
@@ -97,6 +99,11 @@ class Repmgr(Plain):
             return int(pid) if pid and pid.isdecimal() and psutil.Process(int(pid)).name() == "repmgrd" else None
         return None
 
+    def _accepts_connections(self) -> bool:
+        with suppress(PostgresError):
+            return bool(self._sql("SELECT 1"))
+        return False
+
     def pause(self, record: Record, released: Collection[str]) -> None:
         """The pause is kept in each server's memory, so it lasts until the restarts."""
         ((libraries,),) = self._sql("SHOW shared_preload_libraries")
@@ -130,8 +137,14 @@ class Repmgr(Plain):
             super().take_back(record, originals, binaries, how)
         else:  # the witness or a left-out standby, whose server was never adopted
             record.reverse()
-        if how.left_out and postmaster_pid(self.data_dir) is None:
-            return  # repmgrd cannot start without its server
+        if how.left_out and not self._accepts_connections():
+            if record.daemon:
+                say(
+                    sys.stderr,
+                    "  warning: repmgrd was not started, because PostgreSQL does not accept connections",
+                    "  once it does, start repmgrd and run `repmgr service unpause`",
+                )
+            return
         if how.failed_over and not how.left_out:
             self._register(how)
         if record.daemon and self._daemon() is None:
