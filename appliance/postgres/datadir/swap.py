@@ -69,6 +69,11 @@ def begin_copy(data_dir: Path, outside: Iterable[Path] = ()) -> Path:
     return growing
 
 
+def has_attempt(data_dir: Path) -> bool:
+    """Return whether `new_copy` exists and is ours. An operator may have used that name too."""
+    return os.path.exists(new_copy(data_dir)) and os.path.exists(_outside(data_dir))
+
+
 def mark_finished(data_dir: Path, origin: str, details: object) -> None:
     """Offer the copy to later attempts with the same `origin`. What the details claim must be on disk."""
     write_atomically(beside(data_dir, "finished"), json.dumps({origin: details}))

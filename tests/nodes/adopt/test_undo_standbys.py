@@ -4,6 +4,7 @@ import signal
 
 import pytest
 
+from appliance.postgres.datadir import swap
 from tests.harness.old_clusters import PatroniCluster, PlainCluster, RepmgrCluster, expect
 
 pytestmark = pytest.mark.timeout(400)
@@ -151,11 +152,12 @@ def test_a_left_out_standby_without_a_data_directory_leaves(kind):
         adopt_without(cluster, third)
         undo(first)
         aside = move_data_aside(cluster, third)  # before the first undo, the node would clone the primary
-        undo(second)
-        unfinished = third.data_dir.with_name("data.new")
+        swap.new_copy(second.data_dir).mkdir()  # an operator's own
+        assert "base backup" not in undo(second)
+        unfinished = swap.begin_copy(third.data_dir)
         unfinished.mkdir()
         said = undo(third)
-        assert f"{unfinished} is left from an unfinished base backup" in said
+        assert f"{unfinished} is left from a base backup" in said
         assert "has no database, so nothing was started" in said
         assert not third.running
         assert (aside / "PG_VERSION").exists()
@@ -199,3 +201,20 @@ def test_the_standbys_can_leave_when_the_primary_has_lost_its_data_after_the_rel
         undo(second)
         undo(third)
         assert (second.running, third.running) == (False, False)
+
+
+def test_patroni_clones_an_adopted_standby_whose_data_directory_is_empty():
+    with PatroniCluster() as cluster:
+        first, second, third = cluster.build()
+        cluster.plan().watch()
+        cluster.release()
+        cluster.adopt()
+        wait_for_standbys(cluster)
+        undo(first)
+        move_data_aside(cluster, third)
+        cluster.run("mkdir", "-m", "700", third.data_dir)
+        undo(third, 1)
+        undo(second)
+        first.sql("CREATE TABLE after_undo AS SELECT 1")
+        cluster.wait_until(lambda: third.sql("TABLE after_undo") == [(1,)], 90, "n3 replays the table")
+        undo(third)

@@ -1,6 +1,5 @@
 """`appliance adopt undo`: return this host's server to its old manager. Every step can be repeated after a kill."""
 
-import os
 import signal
 import sys
 import time
@@ -23,7 +22,7 @@ from appliance.postgres.config.credentials import REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.include import INCLUDE_FILE
 from appliance.postgres.config.originals import Originals
 from appliance.postgres.datadir.directory import postmaster_pid
-from appliance.postgres.datadir.swap import new_copy
+from appliance.postgres.datadir.swap import has_attempt, new_copy
 from appliance.postgres.util.binaries import find
 
 _WHAT = "adopt undo"
@@ -56,6 +55,9 @@ def undo(*, yes: bool, dry_run: bool) -> int:
         record.undo = to_json(_hand_back(client, view, config))
         record.store()
     _stop_node(config, config.postgresql.data_dir if manager is None else None)
+    if has_attempt(config.postgresql.data_dir):
+        copy = new_copy(config.postgresql.data_dir)
+        say(sys.stderr, f"  warning: {copy} is left from a base backup; remove it once this standby streams again")
     with node_file.refusing():
         _return(config, manager, record)
         slot_failure = _restore_slots(manager, record)
@@ -68,8 +70,6 @@ def undo(*, yes: bool, dry_run: bool) -> int:
             "Next: `appliance adopt undo` on each other host.",
             f"Then drop the roles {roles}, if they exist.",
         )
-    if os.path.exists(copy := new_copy(config.postgresql.data_dir)):
-        say(sys.stderr, f"  warning: {copy} is left from an unfinished base backup; remove it to free the disk space")
     if record.undo.get("left_out"):
         _advise_on_left_out(config, from_json(Return, record.undo))
     if slot_failure:  # reported last, because a slot must not keep a host from leaving

@@ -208,8 +208,10 @@ class Patroni(Plain):
         if self._ask("/patroni") is None:
             if not primary:  # Patroni would keep a running standby's command line in place of its own settings
                 self.stop_if_guarded(binaries)
+            needs_clone = not primary and not host.has_data(self.data_dir)
             with host.as_owner(self.data_dir):
-                originals.restore()
+                if not needs_clone:  # Patroni clones only into an empty directory
+                    originals.restore()
                 if not primary:
                     originals.remove_authentication()
             record.reverse()
