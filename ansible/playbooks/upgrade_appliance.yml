@@ -13,7 +13,7 @@
       ansible.builtin.include_role:
         name: pg_appliance.cluster.node
         tasks_from: "{{ step }}"
-      loop: [guard, release, commit_wait, outdated]
+      loop: [guard, release, commit_wait, outdated, choices]
       loop_control:
         loop_var: step
 

@@ -37,13 +37,17 @@ _STATES = {
     "crashed": 14,
 }
 """Patroni's numeric codes for the PostgreSQL state."""
+_NAMING_LABELS = frozenset({"database", "slot"})
+"""A role is named only beside a database."""
 _SEVERITIES = ("degraded", "critical", "stale")
 
 
-def metrics(published: NodeSnapshot, now_s: float, features: FeatureCalls | None = None) -> str:
+def metrics(published: NodeSnapshot, now_s: float, features: FeatureCalls | None = None, *, names: bool = True) -> str:
+    """Without `names`, leave out the samples that name a role, a database or a slot."""
     features = features or FeatureCalls()
     present = CurrentStatus.at(published, now_s)
     page = Page(scope=published.cluster, name=published.node)
+    page.hidden_labels = frozenset() if names else _NAMING_LABELS
     _patroni(page, patroni_document(published, now_s), present)
     features.collect("metrics", page, present)
     _node(page, present, features)

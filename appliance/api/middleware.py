@@ -28,7 +28,7 @@ from appliance.api.http.rate_limit import RateLimit
 from appliance.api.http.revocation import while_valid
 from appliance.api.metrics import metrics
 from appliance.api.page.serving import across_origins, is_browser, page_file, to_the_page
-from appliance.api.patroni.documents import read
+from appliance.api.patroni.documents import for_strangers, read
 from appliance.api.patroni.health import tidy
 from appliance.api.patroni.operations import ROUTES, WITHOUT_A_BODY, manual
 from appliance.cluster.records import Right
@@ -53,6 +53,8 @@ _CLOSED = {
 """Reads that always need authentication."""
 _DOCUMENTS = {"api", "openapi.json", "metrics", "patroni", "cluster", "history", "config", "failsafe"}
 """A read of any other path is a health check, as in Patroni."""
+_FOR_MONITORS = {"metrics", "patroni", "cluster"}
+"""Besides the health checks, `http.open: monitoring` serves these without a token."""
 _COST_OF_A_CHANGE = 10
 
 
@@ -75,14 +77,15 @@ class Middleware:
         name = path.split("/")[1]
         health = scope["method"] in _READS and name not in _DOCUMENTS
         if health and name == "ui":
-            await page_file(scope["path"], self._dispatcher.gateway.published(), public=self._open == "all")(
-                scope, receive, send
-            )
+            await page_file(
+                scope["path"], self._dispatcher.gateway.published(), public=self._open in {"all", "monitoring"}
+            )(scope, receive, send)
             return
         if health and not name and is_browser(scope):
             await to_the_page(self._root_status(scope))(scope, receive, send)
             return
-        if self._open == "all" and (health or (name == "patroni" and scope["method"] in _READS)):  # a health check too
+        is_polled = health or (name == "patroni" and scope["method"] in _READS)
+        if is_polled and (self._open == "all" or (self._open == "monitoring" and not has_token(scope))):
             await self._read(scope, path, with_body=scope["method"] == "GET")(scope, receive, send)
             return
         scope = {**scope, "path": path}
@@ -110,10 +113,9 @@ class Middleware:
             across = across_origins(scope, self._dispatcher.gateway.published())
             preflight = Response(status_code=204) if across and scope["method"] == "OPTIONS" else None
             await (preflight or self._rejection(scope) or self._own)(scope, receive, self._with_index(send, across))
-        elif health and (identity is not None or self._open == "health"):
-            await self._read(scope, path, with_body=identity is not None and scope["method"] == "GET")(
-                scope, receive, send
-            )
+        elif health and (identity is not None or self._open != "none"):
+            sees_body = identity is not None or self._open == "monitoring"
+            await self._read(scope, path, with_body=sees_body and scope["method"] == "GET")(scope, receive, send)
         else:
             await (self._rejection(scope) or await self._patroni(scope, receive, path))(scope, receive, send)
 
@@ -134,8 +136,12 @@ class Middleware:
                 429, "api.rate", f"too many requests from {client[0]}", hint="retry later, or raise http.rate_limit"
             )
             return respond(limited, {"retry-after": str(math.ceil(wait_s))})
-        closed = self._open != "all" or scope["path"] in _CLOSED
-        return _refused(_not_allowed(None)) if reads and closed and identity is None else None
+        return _refused(_not_allowed(None)) if reads and identity is None and not self._is_open(scope["path"]) else None
+
+    def _is_open(self, path: str) -> bool:
+        if self._open == "monitoring":
+            return path.split("/")[1] in _FOR_MONITORS
+        return self._open == "all" and path not in _CLOSED
 
     async def _preload_features(self) -> None:
         if not self._preloaded:
@@ -192,14 +198,23 @@ class Middleware:
 
     def _read(self, scope: Scope, path: str, *, with_body: bool) -> Response:
         gateway = self._dispatcher.gateway
+        identity = scope.get("state", {}).get("requester")
+        is_stranger = identity is None and self._open != "all"
         if path.split("/")[1] == "metrics":
-            text = metrics(gateway.published(), gateway.now_s(), self._dispatcher.features) if with_body else ""
-            return Response(text and text + gateway.own_metrics(), media_type=MEDIA_TYPE)
-        secrets = sees_secrets(scope.get("state", {}).get("requester"))
+            return Response(self._metrics(is_stranger=is_stranger) if with_body else "", media_type=MEDIA_TYPE)
+        secrets = sees_secrets(identity)
         status, document = read(gateway.published(), path, _query(scope), gateway.now_s(), secrets=secrets)
+        if is_stranger:
+            document = for_strangers(document)
         if not with_body or document is None:
             return Response(b"", status)
         return Response(json.dumps(document), status, media_type="application/json")
+
+    def _metrics(self, *, is_stranger: bool) -> str:
+        """Give a client without a token neither names of roles and databases, nor the results of custom queries."""
+        gateway = self._dispatcher.gateway
+        text = metrics(gateway.published(), gateway.now_s(), self._dispatcher.features, names=not is_stranger)
+        return text if is_stranger else text + gateway.own_metrics()
 
     async def _manual(self, scope: Scope, receive: Receive, name: str) -> Response:
         method = scope["method"]

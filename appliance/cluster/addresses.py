@@ -58,3 +58,12 @@ def parse_address(address: str) -> tuple[str, int] | None:
         return split_address(address, lowest_port=0)  # A listener with port 0 lets the kernel choose.
     except ValueError:
         return None
+
+
+def is_loopback(address: str) -> bool:
+    """Return whether `host:port` is on a loopback interface. No name is resolved, so only `localhost` counts."""
+    host, _ = parse_address(address) or ("", 0)
+    try:
+        return ip_address(host).is_loopback
+    except ValueError:
+        return host.lower() == "localhost"

@@ -425,6 +425,8 @@ class AddRouterToken(SetRouterToken):
 
 @frozen
 class RequireSessionModule:
+    """Only in logs of 0.6.0. No rule reads its result."""
+
     since_format: ClassVar[int] = 6
     required: bool
 

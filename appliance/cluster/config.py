@@ -70,18 +70,20 @@ class Policy:
     """A timeout that the operator has set also ends work that progresses."""
     maximum_lag_on_failover_bytes: int = 1 << 20
     synchronous_mode: str = "quorum"
-    synchronous_mode_strict: bool = False
+    synchronous_mode_strict: bool | None = None
+    """None: it depends on the members; see `synchronous.is_strict`"""
     synchronous_node_count: int = 1
-    commit_wait: str = "off"
-    pooled_sessions: str = "report"
+    commit_wait: str = "auto"
+    pooled_sessions: str = "pin"
     drain_timeout_s: float = 3.0
-    api_certificates: str = "any"
+    api_certificates: str = "members"
     maximum_lag_on_syncnode_bytes: int | None = None
     """None: any streaming standby can be synchronous, whatever its lag"""
     fencing: str = "quorum"
     zones: tuple[str, ...] = ()
     """the zones that members may be tagged with"""
     synchronous_cross_site: str = "any"
+    """`read_policy` makes it prefer_remote where that is valid"""
     zone_failover: ZoneFailover | None = None
     site_failover: SiteFailover | None = None
     citus: CitusPolicy | None = None
@@ -381,6 +383,8 @@ def read_policy(
     policy = replace(policy, slots=tuple(name for name in policy.slots if _cluster_type(document, name) != other))
     if "fencing" not in values and (policy.synchronous_mode == "off" or policy.citus is not None):
         policy = replace(policy, fencing="lease")
+    if "synchronous_cross_site" not in values and policy.synchronous_mode != "off" and len(set(policy.zones)) > 1:
+        policy = replace(policy, synchronous_cross_site="prefer_remote")
     if "primary_stop_timeout_s" not in values and policy.synchronous_mode == "off":
         # An immediate shutdown loses the WAL that has not been sent yet.
         policy = replace(policy, primary_stop_timeout_s=_PATIENT_STOP_S)

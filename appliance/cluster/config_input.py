@@ -31,7 +31,6 @@ from appliance.frozen import frozen
 
 Document = Mapping[str, object]
 
-_KEPT_IF_OMITTED = ("api_certificates", "pooled_sessions")
 _PARAMETERS = frozenset(f"postgresql.{name}" for name in PARAMETER_SECTIONS)
 _SECTIONS = frozenset({*SECTIONS, "postgresql.recovery_conf", *_PARAMETERS})
 _SLOT_KEYS = ("type", "database", "plugin", "two_phase", "cluster_type")
@@ -70,8 +69,6 @@ def changed(present: Document, given: Document, *, whole: bool) -> Converted:
     section = _section("", _with_hold_back(given, found), found)
     # Once more, for a dotted key whose section is given as null.
     document = _nested(_without_nulls("", section) if whole else merged(present, section))
-    if whole:  # a document for an earlier release cannot have these keys, and must not turn their protection off
-        document |= {key: present[key] for key in _KEPT_IF_OMITTED if key in present and key not in given}
     for key in sorted(DECLARED.keys() & section.keys()):
         document[key] = objects(key, None if whole else present.get(key), section[key], found, whole=whole)
         if document[key] is None:

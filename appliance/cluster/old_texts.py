@@ -79,10 +79,6 @@ def is_logged_damage(fault_message: str) -> bool:
     return fault_message.startswith("PostgreSQL has found damaged data")
 
 
-def lacks_commit_wait(problem: str) -> bool:
-    return problem == "the module is not installed"
-
-
 def holds_clients(gate: str) -> bool:
     return gate == "rejects client connections until all Citus groups are ready"
 

@@ -55,7 +55,7 @@ from appliance.cluster.values import (
 from appliance.cluster.zones.values import Zones
 from appliance.frozen import frozen
 
-FORMAT = 6
+FORMAT = 7
 """The highest log and state format that this release supports. `ClusterState.format` is the one in use
 (docs/decisions/0013)."""
 
@@ -150,7 +150,7 @@ class ClusterState:
     archive_replay: ArchiveReplay | None = None
     """None before format 5"""
     requires_session_module: bool = False
-    """pooled clients have been protected since pooled_sessions was last off; never set before format 6"""
+    """set by 0.6.0, and not read"""
 
     @property
     def primary(self) -> str | None:

@@ -22,6 +22,8 @@ from appliance.frozen import replace
 DEPTH = 4
 """How many consecutive primaries without a finalized synchronous set are tracked (R7a). Older ones are dropped, which
 can only prevent an election, never allow one."""
+STRICT_BY_DEFAULT_SINCE = 7
+"""The state format from which commits may wait although synchronous_mode_strict is not set."""
 
 
 def union(versions: Iterable[SyncVersion]) -> tuple[frozenset[str], int]:
@@ -180,7 +182,8 @@ def sync_set_refused(state: ClusterState, policy: Policy, wanted: SyncSet, prima
         return "sync.order: the priority order does not match the members of the synchronous set"
     if not min(1, len(wanted.members)) <= wanted.k <= len(wanted.members):
         return f"sync.k: commits cannot wait for {wanted.k} of {len(wanted.members)} standbys"
-    if not wanted.members and policy.synchronous_mode_strict is not wanted.blocked:
+    is_free = policy.synchronous_mode_strict is None and state.format >= STRICT_BY_DEFAULT_SINCE
+    if not wanted.members and not is_free and bool(policy.synchronous_mode_strict) is not wanted.blocked:
         return "sync.strict: an empty synchronous set must block commits if and only if synchronous_mode_strict is on"
     if wanted.members and wanted.blocked:
         return "sync.blocked: a synchronous set that has members cannot be marked as blocked"
@@ -189,8 +192,46 @@ def sync_set_refused(state: ClusterState, policy: Policy, wanted: SyncSet, prima
     return None
 
 
+def is_strict(state: ClusterState, policy: Policy) -> bool:
+    """Return whether commits wait when the last synchronous standby is lost (R7c).
+
+    By default they do if there is a second standby, so that no single failure stops them. They still do after the
+    removal of that standby, because the replacement of a lost host must not lower the protection.
+    """
+    if policy.synchronous_mode == "off":
+        return False
+    if policy.synchronous_mode_strict is not None:
+        return policy.synchronous_mode_strict
+    if state.format < STRICT_BY_DEFAULT_SINCE:
+        return False
+    standbys = possible_standbys(state)
+    return standbys > 1 or (standbys == 1 and bool(state.removed))
+
+
+def blocks_without_standby(state: ClusterState, policy: Policy) -> bool:
+    """Return whether the current primary's commits must wait although no standby is available (R7c).
+
+    Unless the operator has set synchronous_mode_strict, a primary that started alone continues alone until it has had a
+    standby. The first set after an accepted loss only names candidates, so it does not count until it is finalized.
+    """
+    if policy.synchronous_mode_strict is not None or not is_strict(state, policy):
+        return is_strict(state, policy)
+    earlier = state.appointment.before if state.appointment is not None else ()
+    has_waited = not earlier or any(_waits(listed) for grounds in earlier for listed in grounds.sync)
+    return has_waited and _waits(state.sync_now)
+
+
+def _waits(listed: SyncVersion) -> bool:
+    return listed.wanted.k > 0 or listed.wanted.blocked
+
+
+def possible_standbys(state: ClusterState) -> int:
+    """Return how many members may be synchronous standbys, whichever of them is the primary."""
+    return max(0, len(_able(state)) - 1)
+
+
 def first(policy: Policy) -> SyncSet:
-    """Return a new cluster's synchronous set. It has no data to lose yet, so only strict mode blocks commits."""
+    """Return the set of a primary that has no standby yet. It blocks commits only if the operator asks for that."""
     if policy.synchronous_mode == "off":
         return ASYNCHRONOUS
     return replace(BLOCKED if policy.synchronous_mode_strict else SyncSet(), failsafe=policy.failsafe_mode)
@@ -199,7 +240,7 @@ def first(policy: Policy) -> SyncSet:
 def too_much(state: ClusterState, policy: Policy) -> str | None:
     """Return why the members cannot satisfy the configuration, whichever of them is the primary, or None."""
     able = _able(state)
-    standbys = max(0, len(able) - 1)
+    standbys = possible_standbys(state)
     if policy.synchronous_mode == "off":
         return None
     if policy.synchronous_mode_strict and standbys < 1:

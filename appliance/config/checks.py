@@ -3,10 +3,9 @@
 import os
 import shlex
 from collections.abc import Iterator
-from ipaddress import ip_address
 from pathlib import Path
 
-from appliance.cluster.addresses import split_address
+from appliance.cluster.addresses import is_loopback
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.config.neighbors import collisions, neighbors
@@ -54,19 +53,19 @@ def warnings(config: NodeConfig) -> Iterator[str]:
         yield from _unusable(
             {"bootstrap.restore": bootstrap.restore, "bootstrap.post_bootstrap": bootstrap.post_bootstrap}
         )
-    if not all(map(_is_loopback, config.members.values())):
+    if not all(map(is_loopback, config.members.values())):
         for key, address in (("raft", config.raft_address), ("postgresql", config.postgres_address)):
-            if address and _is_loopback(address):
+            if address and is_loopback(address):
                 yield f"{key}: members on other hosts cannot reach {address}; correct {key}.listen or {key}.advertise"
     if config.tls is not None and not config.tls.required:
         yield (
             "tls.required: is false, so unencrypted and unauthenticated Raft connections are accepted; remove it once"
             f" every member has TLS ({_TLS_HOW_TO})"
         )
-    elif config.tls is None and not all(map(_is_loopback, (config.raft.listen, *config.members.values()))):
+    elif config.setup.plain_cluster and "tls" not in config.setup.chosen:
         yield (
-            f"tls: not set, so Raft on {config.raft.listen} is unencrypted and unauthenticated beyond loopback; create"
-            f" the files as `appliance init --help` explains, or see {_TLS_HOW_TO}"
+            "tls: not set, so a bootstrap, an adoption or a join is refused; create the files as"
+            f" `appliance init --help` explains, see {_TLS_HOW_TO}, or accept plain traffic with `tls: off`"
         )
 
 
@@ -76,11 +75,3 @@ def _unusable(programs: dict[str, tuple[str, ...] | None]) -> Iterator[str]:
             yield f"{key}: the program {path} does not exist; install it, or correct the path"
         elif not os.access(path, os.X_OK):
             yield f"{key}: {path} is not executable; run `chmod +x {shlex.quote(str(path))}`"
-
-
-def _is_loopback(address: str) -> bool:
-    host = split_address(address)[0]
-    try:
-        return ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"

@@ -29,7 +29,9 @@ class HttpSection(Section):
     socket: AbsolutePath = Field(description="an absolute path")
     token_file: AbsolutePath = Field(description="an absolute path")
     tls: StrictBool = Field(False, description="true or false, without quotes")
-    open: Literal["all", "health", "none"] = Field("all", description="all, health or none")
+    open: Literal["all", "monitoring", "health", "none"] = Field(
+        "monitoring", description="all, monitoring, health or none"
+    )
     rate_limit: int = Field(
         200, strict=True, ge=0, description="requests per second from one address, or 0 for no limit"
     )

@@ -12,7 +12,8 @@ from typing import Self
 
 from pydantic import Field, PrivateAttr, ValidationError, model_validator
 
-from appliance.cluster.addresses import join_address, split_address
+from appliance.cluster import spelling
+from appliance.cluster.addresses import is_loopback, join_address, split_address
 from appliance.cluster.config import PARAMETER_SECTIONS, Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.values import NodeRole
@@ -40,6 +41,7 @@ from appliance.config.server_tls import ServerFiles, server_files
 from appliance.config.source_login import SourceLoginSection
 from appliance.config.tags import TagsSection, contradictions, overruled
 from appliance.config.tls import TlsSection
+from appliance.ha.model.host_setup import HostSetup
 from appliance.input import InputError, read_file, read_yaml
 from appliance.postgres.config.unix_socket import PATH_LIMIT_BYTES
 
@@ -64,7 +66,7 @@ class NodeConfig(Section):
     postgresql: PostgresqlSection = Field(description="a section with listen, advertise, data_dir and so on")
     initdb: InitdbSection = Field(description="a section with locale, encoding, wal-segsize")
     bootstrap: BootstrapSection = Field(description="a section with config, application")
-    tls: TlsSection | None = Field(None, description="a section with ca, cert, key, ca_key; omit it to disable TLS")
+    tls: TlsSection | None = Field(None, description="a section with ca, cert, key, ca_key; or off")
     tags: TagsSection = Field(description="a section with built-in tags and `custom` ones")
     webhooks: WebhooksSection = Field(NO_WEBHOOKS, description="a section with urls, secret_file, timeout")
     vip: VipSection | None = Field(None, description="a section with primary, replica, interface")
@@ -75,6 +77,8 @@ class NodeConfig(Section):
     log: LogSection = Field(description="a section with level, format")
     watchdog: WatchdogSection = Field(description="off, automatic or required, or a section with mode, device")
     _notes: tuple[str, ...] = PrivateAttr(())
+    _tls_is_off: bool = PrivateAttr(False)
+    _on_loopback: tuple[str, ...] = PrivateAttr(())
 
     @model_validator(mode="before")
     @classmethod
@@ -153,6 +157,31 @@ class NodeConfig(Section):
         """The directory for the generated pgBackRest configuration and the files of backup jobs."""
         return self.state_dir / "backup"
 
+    @property
+    def on_loopback(self) -> tuple[str, ...]:
+        """The sections that listen on loopback only because the file has neither `tls` nor their `listen`."""
+        return self._on_loopback
+
+    @property
+    def setup(self) -> HostSetup:
+        """What this file decides about the protections."""
+        addresses = [self.raft.listen, *self.members.values()]
+        if self.role is not NodeRole.WITNESS:
+            addresses += [join_address(host, self.postgresql.port) for host in self.postgresql.listen_hosts]
+        if self.tls is None:
+            addresses.append(self.http.listen)
+        is_local = all(map(is_loopback, addresses))
+        accepts_plain = self.tls is not None and not self.tls.required
+        chosen = {f"http.{key}" for key in ("tls", "open") if key in self.http.model_fields_set}
+        if self._tls_is_off or accepts_plain:
+            chosen.add("tls")
+        return HostSetup(
+            plain_cluster=not is_local and (self.tls is None or accepts_plain),
+            plain_api=self.tls is not None and not (self.http.tls or is_loopback(self.http.listen)),
+            open_api=self.http.open == "all",
+            chosen=frozenset(chosen),
+        )
+
     def advice(self) -> tuple[str, ...]:
         """Return warnings about settings that are valid but probably unintended."""
         return (*self._notes, *_voters_advice(self), *_upstream_advice(self), *overruled(self.tags))
@@ -174,6 +203,11 @@ class NodeConfig(Section):
     def read(document: Mapping[str, object]) -> "NodeConfig":
         """Validate a document. Raises ConfigProblem with all errors found."""
         own, found = without_patroni_keys(document)
+        tls_is_off = spelling.truth(own.get("tls")) is False
+        on_loopback = _loopback_defaults(own)
+        own = {**own, **on_loopback}
+        if tls_is_off:
+            own["tls"] = None
         try:
             config = NodeConfig.model_validate(own)
         except ValidationError as error:
@@ -181,7 +215,26 @@ class NodeConfig(Section):
         if found.problems:
             raise ConfigProblem(found.problems)
         config._notes = tuple(found.notes)
+        config._tls_is_off = tls_is_off
+        config._on_loopback = tuple(on_loopback)
         return config
+
+
+def _loopback_defaults(document: Mapping[str, object]) -> dict[str, object]:
+    """Return the sections that get this member's host to listen on. Without TLS, no port is open to the network."""
+    members = document.get("members")
+    if document.get("tls") is not None or not isinstance(members, Mapping):
+        return {}
+    own = str(members.get(str(document.get("name")), ""))
+    if not own or not all(is_loopback(str(address)) for address in members.values()):
+        return {}
+    host = own.rpartition(":")[0]
+    found: dict[str, object] = {}
+    for key, listen in {"raft": own, "http": f"{host}:8008", "postgresql": f"{host}:5432"}.items():
+        section = document.get(key) or {}
+        if isinstance(section, Mapping) and not (section.get("listen") or section.get("advertise")):
+            found[key] = {**section, "listen": listen}
+    return found
 
 
 def _voters_advice(config: NodeConfig) -> Iterator[str]:

@@ -23,8 +23,8 @@ members:                           # Raft address of each member, the same on ev
 #   election_timeout: [500ms, 1s]
 
 # http:
-#   tls: false                     # true: serve HTTPS with the certificate in the section `tls`
-#   open: all                      # what can be read without a token: all, health (status codes only) or none
+#   tls:                           # true: serve HTTPS with the certificate in `tls`; beyond loopback, set it either way
+#   open: monitoring               # what can be read without a token: all, monitoring, health (status codes) or none
 #   rate_limit: 200                # requests per second from one address, except health checks; 0: no limit
 #   queries:                       # file of SQL queries to export as custom metrics
 #   listen: 0.0.0.0:8008
@@ -34,7 +34,7 @@ members:                           # Raft address of each member, the same on ev
 #   allowlist: []                  # only these addresses, networks or host names may make changes; empty: all
 #   allowlist_include_members: false   # true: the members' addresses are on the allowlist too
 
-# tls:                             # encrypts Raft and PostgreSQL; `appliance init` creates the files
+# tls:                             # required beyond loopback, or `tls: off`; `appliance init` creates the files
 #   ca: /etc/appliance/tls/ca.crt
 #   cert: /etc/appliance/tls/node.crt
 #   key: /etc/appliance/tls/node.key

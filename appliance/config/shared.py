@@ -25,6 +25,7 @@ def shared_settings(config: NodeConfig, role: NodeRole) -> dict[str, Any]:
     has_postgres = role is not NodeRole.WITNESS
     wanted = {**_EVERY_NODE, **(_WITH_POSTGRES if has_postgres else {})}
     found = config.model_dump(mode="json", include=wanted, by_alias=True, exclude_defaults=True)
+    found["http"] |= config.http.model_dump(include={"tls", "open"}, exclude_unset=True)  # a choice stays a choice
     if has_postgres and WILDCARDS.issuperset(config.postgresql.listen_hosts):
         found["postgresql"]["listen"] = config.postgresql.listen
     if config.http.listen.rpartition(":")[0].strip("[]") in WILDCARDS:

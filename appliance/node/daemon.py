@@ -298,6 +298,7 @@ class _Node:
             read_audit=audit.read,
             close_backends=sessions.close,
             read_server=lambda asked: local_server.answer(config, local.log_file, local.desired.parameters, asked),
+            check_host=gateway.answer_checks,
         )
 
         # The control loop: observing.
@@ -317,6 +318,7 @@ class _Node:
 
         # The control loop: reporting, which also renews the lease.
         additions = ReportAdditions(
+            setup=config.setup,
             replica=replica,
             policy=self._policy,
             defects=defects,

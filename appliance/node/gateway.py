@@ -1,11 +1,13 @@
 """Handle incoming messages from peers, and forward operator requests to the Raft leader."""
 
+import json
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
+from appliance.cluster.json_values import to_json
 from appliance.cluster.sites.roles import bound
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
@@ -49,7 +51,8 @@ from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.audit import AskAudit, Audit
-from appliance.status.local_server import AskOverrides, AskServerLog
+from appliance.status.current import CurrentStatus
+from appliance.status.local_server import AskChecks, AskOverrides, AskServerLog, HostChecks
 from appliance.status.raft import RaftView
 from appliance.status.snapshot import (
     HostCheck,
@@ -117,7 +120,9 @@ class PeerHandler:
         read_audit: Callable[[AskAudit], Audit] = lambda _: Audit(),
         close_backends: Callable[[tuple[int, ...]], bytes] | None = None,
         read_server: Callable[[AskServerLog | AskOverrides], bytes] | None = None,
+        check_host: Callable[[], bytes] | None = None,
     ) -> None:
+        self._check_host = check_host
         self._read_server = read_server
         self._close_backends = close_backends
         self._read_audit = read_audit
@@ -150,6 +155,8 @@ class PeerHandler:
                 return lambda: encode(self._read_audit(wanted))
             case AskServerLog() | AskOverrides() as about_server if (read := self._read_server) is not None:
                 return lambda: read(about_server)
+            case AskChecks() if self._check_host is not None:
+                return self._check_host
             case PausePooler() | PauseForRestart() as pause:
                 return lambda: self._pause_pooler(pause)
             case CloseBackends(pids) if (close := self._close_backends) is not None:
@@ -207,6 +214,13 @@ class NodeGateway:
         if self._queries is None:
             return ""
         return self._queries.text(scope=self._config.cluster, name=self._config.name)
+
+    def answer_checks(self) -> bytes:
+        from appliance.status.doctor import checkup
+
+        published = self.published()
+        known = checkup(CurrentStatus.at(published, self.now_s()))
+        return json.dumps(to_json(HostChecks(published.version, (*known, *self.host())))).encode()
 
     def host(self) -> tuple[HostCheck, ...]:
         from appliance.node.diagnostics.access_checks import access_checks

@@ -7,6 +7,7 @@ from typing import Protocol
 from appliance.cluster.config import Policy
 from appliance.cluster.zones.members import zone_of
 from appliance.frozen import replace
+from appliance.ha.model.host_setup import HostSetup
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import Report
 from appliance.node.agent.password_sync import PasswordSync
@@ -30,6 +31,7 @@ class Alerting(Protocol):
 class ReportAdditions:
     """Used by the control loop only."""
 
+    setup: HostSetup
     replica: CheckedReplica
     policy: Callable[[], Policy]
     defects: DefectLog
@@ -54,7 +56,9 @@ class ReportAdditions:
         with contained("Router", self.defects.record):
             report = self.router.amend(report)
         report = self.features.amend(report)
-        return replace(report, passwords_at=self.passwords.rotated_at, stalls=self.stall_history.longest())
+        return replace(
+            report, setup=self.setup, passwords_at=self.passwords.rotated_at, stalls=self.stall_history.longest()
+        )
 
     def note_response(self, sent: Report, answer: ReportAnswer, asked_s: float) -> None:
         """Measure the primary's silences by the Raft leader's response, for later reports."""

@@ -27,6 +27,7 @@ from appliance.ha.agent.stop import BLOCKED_S, checkpoint_first, is_checkpointed
 from appliance.ha.model.actions import Decision, StopMode, StopPostgres
 from appliance.ha.model.activity import is_working, progresses
 from appliance.ha.model.observation import Observation
+from appliance.ha.model.predicates import keeps_lease_while_down
 from appliance.ha.model.reports import Report
 from appliance.ha.model.requests import Switchover
 from appliance.node.agent.shutdown_intent import no_rule
@@ -283,6 +284,8 @@ def _await_primary(node: Shutdown) -> None:
 def _release_lease(node: Shutdown) -> None:
     held = node.state.appointment
     if held is None or held.node != node.me or node.state.lease is not LeaseStatus.HELD:
+        return
+    if keeps_lease_while_down(node.state):
         return
     try:
         node.notes.end_epoch(held.epoch)

@@ -41,7 +41,7 @@ from appliance.status.feature_views import (
 )
 from appliance.status.features import FeatureCalls
 from appliance.status.findings import Verdict, findings
-from appliance.status.notices import notices
+from appliance.status.server_certificates import server_certificate_notices
 from appliance.status.snapshot import Finding, NodeSnapshot, ReplicaSeen
 from appliance.status.verdicts import ApplicationVerdict, Verdicts, judge
 
@@ -266,7 +266,7 @@ def cluster_view(
     present, state = CurrentStatus.at(published, now_s), published.state
     features = features or FeatureCalls()
     views: dict[str, Any] = {**UNUSED, **features.views(present)}
-    advice = (*notices(present), *features.collect("notices", present))
+    advice = (*server_certificate_notices(present), *features.collect("notices", present))
     held, found = state.appointment, findings(present, features)  # last, to include the failures above
     judged = judge(present, found)
     spare = can_lose(present) if judged.cluster in {"healthy", "degraded"} else 0

@@ -25,7 +25,7 @@ def lack_standby(present: CurrentStatus) -> bool:
     if report is None or report.in_recovery is not False:  # a missed poll lists no walsenders
         return wanted.blocked
     absent = wanted.k > 0 and wanted.members.isdisjoint(sender.member for sender in report.senders)
-    return wanted.blocked or (present.policy.synchronous_mode_strict and absent)
+    return wanted.blocked or (absent and synchronous.blocks_without_standby(present.state, present.policy))
 
 
 def unconfirmed(present: CurrentStatus) -> bool:

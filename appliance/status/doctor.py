@@ -7,6 +7,7 @@ from appliance.ha.model.free_space import least_stored_bytes
 from appliance.ha.model.storage import places
 from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls
+from appliance.status.protections import protection_checks
 from appliance.status.snapshot import HostCheck
 from appliance.status.timeout_advice import timeout_checks
 
@@ -21,6 +22,7 @@ def checkup(present: CurrentStatus, features: FeatureCalls | None = None) -> Ite
     if present.member.role is not NodeRole.WITNESS:
         found += [*_disks(present), *_copy_space(present), *_watchdog(present), *features.collect("checks", present)]
     yield from (HostCheck(*check, advice=True) for check in found)
+    yield from protection_checks(present)
     yield from (HostCheck(each.code, False, each.message, each.hint) for each in features.failures(present.me))
 
 
@@ -43,12 +45,6 @@ def _time(present: CurrentStatus) -> _Found:
 def _certificate(present: CurrentStatus) -> _Found:
     expires_s = present.published.raft.certificate_expires_s
     if expires_s is None:
-        yield (
-            "host.certificate",
-            False,
-            "no TLS certificate is in use",
-            "set up TLS: see `appliance certs --help` and `tls` in node.yml",
-        )
         return
     days = (expires_s - present.published.wall_time) / 86400
     remedy = "run `appliance certs show` to see why the certificate was not renewed"

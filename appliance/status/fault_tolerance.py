@@ -4,11 +4,12 @@ from collections.abc import Mapping
 from itertools import combinations, islice
 
 from appliance.cluster.elections import excluded
-from appliance.cluster.synchronous import confirms
+from appliance.cluster.synchronous import blocks_without_standby, confirms
 from appliance.frozen import replace
 from appliance.ha.election.candidates import successor
 from appliance.ha.election.eligibility import leader_candidates
 from appliance.ha.election.fitness import fit_check
+from appliance.ha.model.lag import replays_slowly
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.slow_disk import has_slow_journal, why_slow
 from appliance.ha.model.storage import is_able
@@ -77,7 +78,10 @@ def takes_over(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> bool:
         return False
     if not any(fit_check(state, present.heard(), name).ok and excluded(state, name) is None for name in left):
         return False
-    return not policy.synchronous_mode_strict or any(confirms(state.members[name]) for name in left if name != winner)
+    # A standby streams from the new primary only after it has replayed the WAL that it has.
+    followers = [name for name, seen in left.items() if name != winner and not replays_slowly(seen.report)]
+    has_standby = any(confirms(state.members[name]) for name in followers)
+    return has_standby or not blocks_without_standby(state, policy)
 
 
 def summary(present: CurrentStatus, verdict: str, spare: int) -> str:

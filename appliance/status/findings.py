@@ -24,6 +24,7 @@ from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls
 from appliance.status.health import health_findings
 from appliance.status.lag import archive_lag, receive_lag, replay_lag
+from appliance.status.protections import protection_findings
 from appliance.status.server_certificates import server_certificate_findings
 from appliance.status.snapshot import SEVERITIES, Finding
 from appliance.words import span
@@ -85,6 +86,7 @@ def _all(present: CurrentStatus, features: FeatureCalls) -> Iterator[Finding]:
         _latent_faults,
         _alerts,
         health_findings,
+        protection_findings,
     ):
         try:
             yield from source(present)
@@ -227,7 +229,7 @@ def _no_sync_standby(present: CurrentStatus, name: str) -> Iterator[Finding]:
         )
         yield Finding("sync.alone", "degraded", name, message, hint)
     if commits.lack_standby(present):
-        message = f"commits on {name} are blocked: synchronous_mode_strict is on and there is no synchronous standby"
+        message = f"commits on {name} are blocked, because there is no synchronous standby"
         hint = (
             "restore a standby, or run `appliance config set synchronous_mode_strict=false` to allow"
             " unreplicated commits"

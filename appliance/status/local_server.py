@@ -1,7 +1,18 @@
 """The questions about one member's own PostgreSQL that need no feature: its log, and the origin of its parameters."""
 
 from appliance.frozen import frozen
-from appliance.status.snapshot import LogLine
+from appliance.status.snapshot import HostCheck, LogLine
+
+
+@frozen
+class AskChecks:
+    """Is answered with a `HostChecks`."""
+
+
+@frozen
+class HostChecks:
+    version: str
+    checks: tuple[HostCheck, ...]
 
 
 @frozen

@@ -59,7 +59,7 @@ groups:
       - alert: ApplianceApplicationCritical
         expr: max by (scope) (appliance_application_health{state="critical"}) == 1
           unless on (scope) appliance_finding{severity="critical",
-          code=~"sync.blocked|sync.checkpoint|storage.full|storage.stalled|database.unusable|sessions.module_missing"}
+          code=~"sync.blocked|sync.checkpoint|storage.full|storage.stalled|database.unusable"}
           unless on (scope) ALERTS{alertname=~"ApplianceNoPrimary|ApplianceCitusGroupUnavailable", alertstate="firing"}
         for: 1m
         labels: {severity: critical, subject: application}
@@ -292,12 +292,11 @@ groups:
         expr: >-
           min by (scope) (appliance_session_module) == 0
           and max by (scope) (appliance_routers{state="connected"}) > 0
-          unless on (scope) appliance_finding{code="sessions.module_missing", severity="critical"}
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.scope }}: a member lacks the session module, and refuses or mixes pooled clients"
-          description: "Run `appliance status`, and follow the hint of sessions.module_missing or sessions.unprotected."
+          summary: "{{ $labels.scope }}: a member lacks the session module, so each pooled client needs a connection"
+          description: "Run `appliance status`, and follow the hint of sessions.module_missing or sessions.not_pooled."
       # The Citus rules use the coordinator's metrics. A group with shards and an unknown state counts as unavailable.
       - alert: ApplianceCitusGroupUnavailable
         expr: max by (scope, group, group_name) (appliance_citus_shards) > 0

@@ -8,7 +8,7 @@ import pytest
 from tests.harness.citus import citus_groups, refusal
 from tests.harness.node import APPLICATION
 from tests.harness.places import free_ports
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 from tests.suite.servers import citus_bin_dir
 
 pytestmark = pytest.mark.timeout(600)
@@ -23,7 +23,7 @@ def pair():
         for cluster in groups.clusters:
             cluster.start()
             cluster.bootstrap()
-        bouncer = Bouncer(node.directory / "pgbouncer", port, output(node, "config", "pgbouncer") + "\n")
+        bouncer = Bouncer(node.directory / "pgbouncer", port, printed(node))
         try:
             groups.settled()
             yield groups.link()

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.timeout(600)
 
 def test_a_rolling_upgrade_under_a_writer_with_failovers_between_the_versions(old):
     cluster = old.cluster
+    make_choices(cluster.primary())
     interface, state = observed(old), stored_state(old)
     assert old.remote(cluster.primary(), "status").returncode == 0
     primary, (first, second) = cluster.primary(), cluster.standbys()
@@ -59,6 +60,12 @@ def test_a_rolling_upgrade_under_a_writer_with_failovers_between_the_versions(ol
         do(primary, "switchover", "--to", primary.name)
     assert still_missing(interface, old) == set()
     expect_old_command_line_works(old)
+
+
+def make_choices(node):
+    """Set what `upgrade check` asks for, as far as the old release knows the keys."""
+    for choice in ("synchronous_mode_strict=false", "commit_wait=auto", "api_certificates=members"):
+        node.command("config", "set", choice, "--yes")
 
 
 def upgrade(cluster, node):

@@ -15,8 +15,8 @@ from tests.harness.cluster import Cluster
 from tests.harness.node import UNDER_TEST
 from tests.harness.operating import do
 from tests.harness.outcomes import PIN, Outcomes
+from tests.harness.protections import TENANTS, tenants_outcome
 from tests.harness.router import Router, current_pgbouncer
-from tests.nodes.router.test_fail_closed import SCHEMA, outcome
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]
 
@@ -37,20 +37,16 @@ def test_an_old_router_keeps_working_and_is_protected_after_its_restart():
             cluster.wait_until(lambda: listed(cluster)["state"] == "routing", 10, "the router reports its new route")
             assert listed(cluster)["version"] == "0.4.0"
             assert "older than 0.5.0" in listed(cluster)["unprotected"]
-            children = router.children()
-            router.end(signal.SIGKILL)
-            router.installation = UNDER_TEST
-            router.start()
-            cluster.wait_until(lambda: "started without" in listed(cluster)["unprotected"], 30, "it says what is left")
-            do(cluster.wait_whole(), "switchover")
         writers.expect_no_error()
         readers.expect_no_error()
         writers.expect_no_loss(cluster.primary())
-        assert router.children() == children
-        psycopg.connect(router.dsn(), options="-c extra_float_digits=3").close()
-        router.end()
+        router.end(signal.SIGKILL)
+        router.installation = UNDER_TEST
         router.start()
         cluster.wait_until(lambda: not listed(cluster)["unprotected"], 30, "its clients are protected")
+        cluster.primary().sql(TENANTS)
+        assert (tenants_outcome(router.dsn()), router.setting("pool_mode")) == ("own rows", "transaction")
+        psycopg.connect(router.dsn(), options="-c extra_float_digits=3").close()
 
 
 def test_the_sessions_and_pinned_clients_of_a_router_of_0_5_0_are_drained():
@@ -78,26 +74,26 @@ def test_the_sessions_and_pinned_clients_of_a_router_of_0_5_0_are_drained():
         assert drained["problem"] == ""
 
 
-def test_tenants_stay_apart_in_each_step_of_an_upgrade_from_0_5_0():
+def test_tenants_stay_apart_in_each_step_of_an_upgrade_from_0_6_0():
     try:
-        old = install(next(release for release in RELEASES if release.version == "0.5.0"))
+        old = install(next(release for release in RELEASES if release.version == "0.6.0"))
     except NoHistoryError as error:
         pytest.skip(str(error))
-    with Cluster(settings={"pooled_sessions": "report", "drain_timeout": "5s"}) as cluster:
+    with Cluster(settings={"drain_timeout": "5s"}) as cluster:
         directory = cluster.directory / "modules"
         build = [*old.command, "commit-wait", "build", "--download-headers"]
         subprocess.run(build, cwd="/", env={**old.environment, VARIABLE: str(directory)}, check=True, timeout=300)
         for node in cluster:
             node.installation = old
             node.environment[VARIABLE] = str(directory)
-        cluster.up().primary().sql(SCHEMA)
+        cluster.up().primary().sql(TENANTS)
 
         def revisions():
             asked = "SELECT current_setting('appliance.session_module_revision', true)"
             return {node.order(asked)[0][0] for node in cluster}
 
         def expect_own_rows():
-            assert [outcome(router.dsn(port)) for port in ("writes", "reads", "sessions")] == ["own rows"] * 3
+            assert [tenants_outcome(router.dsn(port)) for port in ("writes", "reads", "sessions")] == ["own rows"] * 3
 
         with Router(cluster, pgbouncer=current_pgbouncer()) as router:
             (loaded,) = revisions()
@@ -120,7 +116,7 @@ def test_tenants_stay_apart_in_each_step_of_an_upgrade_from_0_5_0():
                 expect_own_rows()
             pooled.expect_safe_retries(cluster.wait_whole())
             assert pooled.closed == []
-            assert listed(cluster)["version"] == "0.5.0"
+            assert listed(cluster)["version"] == "0.6.0"
             with router.connect() as pinned, router.connect() as other:
                 pinned.execute("CREATE TEMPORARY TABLE own ()")
                 assert other.execute("SELECT to_regclass('own')").fetchone() == (None,)

@@ -15,14 +15,21 @@ from tests.unit.cluster import recorded_formats
 
 RECORDED = {file.stem for file in stable_names.RECORDS.iterdir()}
 FROZEN = [line.split() for line in (Path(__file__).parent / "frozen.sha256").read_text().splitlines()]
-NEVER_A_CODE = {"code postgresql.parameters_tuned"}
-"""The scan took this key for a reason code. It is also recorded, and checked, as a key of the configuration."""
+NEVER_A_CODE = {"code postgresql.parameters_tuned", "code appliance.session_module"}
+"""The scan took these names of settings for reason codes."""
+REMOVED = {"code sessions.unsafe_use", "field RoutersSeen.protected"}
+"""Each of these has an upgrade step in the changelog."""
 
 
 @pytest.mark.parametrize("version", sorted({release.version for release in RELEASES} | RECORDED))
 def test_every_name_of_a_release_still_exists(version):
-    missing = stable_names.recorded(version) - stable_names.current() - NEVER_A_CODE
+    missing = stable_names.recorded(version) - stable_names.current() - NEVER_A_CODE - REMOVED
     assert not missing, f"programs written against {version} rely on:\n" + "\n".join(sorted(missing))
+
+
+def test_the_changelog_names_what_was_removed():
+    changelog = (REPOSITORY / "CHANGELOG.md").read_text()
+    assert [name for name in REMOVED if f"`{name.split()[-1]}`" not in changelog] == []
 
 
 def test_a_removed_command_is_noticed(monkeypatch):

@@ -74,6 +74,8 @@ class Cluster:
             node.config["bootstrap"]["config"] |= settings
         for member, role in (roles or {}).items():
             self[member].config["role"] = role
+        for node in self if size else ():  # tests stop and tag standbys freely; see `keep_defaults`
+            node.config["bootstrap"]["config"].setdefault("synchronous_mode_strict", False)
         self.living.append(self)
 
     def __enter__(self) -> Self:
@@ -104,7 +106,7 @@ class Cluster:
             "members": dict(members),
             "state_dir": str(directory),
             "raft": {"listen": f"{place.host}:{place.raft_port}"},
-            "http": {"listen": f"{place.host}:{place.http_port}"},
+            "http": {"listen": f"{place.host}:{place.http_port}", "tls": False, "open": "all"},
             "postgresql": {"listen": f"{place.host}:{place.postgres_port}"},
             "bootstrap": {
                 "config": {"ttl": f"{TTL_S:g}s", "failure_timeout": f"{FAILURE_TIMEOUT_S:g}s"},

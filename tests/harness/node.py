@@ -232,7 +232,7 @@ class Node:
         return subprocess.Popen(
             [*self._enter(), *self.installation.command, "--config", str(self.config_file), *words],
             cwd="/",
-            env=self.installation.environment,
+            env={**commit_wait.environment(), **self.installation.environment, **self.environment},
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,

@@ -16,7 +16,7 @@ from appliance.postgres.util.binaries import find
 from tests.harness.network import CLIENT
 from tests.harness.places import free_ports, give
 from tests.lab.host import wait_until
-from tests.suite.debian import newest_program
+from tests.suite.debian import newest_program, stable_pgbouncer
 
 ENDPOINTS = ("writes", "reads", "sessions")
 TABLE = "CREATE TABLE IF NOT EXISTS written (id uuid PRIMARY KEY DEFAULT gen_random_uuid())"
@@ -40,7 +40,8 @@ def address(node):
 
 
 class Router:
-    def __init__(self, cluster, *options, network=None, token=None, pgbouncer="pgbouncer", installation=None):
+    def __init__(self, cluster, *options, network=None, token=None, pgbouncer=None, installation=None):
+        pgbouncer = pgbouncer or str(stable_pgbouncer())
         node = cluster.primary()
         node.sql(TABLE)
         self.directory, self.port = cluster.directory / f"router{next(_numbers)}", free_ports(3)[0]

@@ -9,7 +9,7 @@ from psycopg.conninfo import make_conninfo
 from tests.harness.arp import VIP
 from tests.harness.cluster import Cluster
 from tests.harness.network import CLIENT
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 
 POOLER_PORT = 6432
 PROXY_PORT = 5000
@@ -24,7 +24,7 @@ def routed_cluster(network):
         cluster.start()
         cluster.bootstrap()
         for node in cluster:
-            text = node.command("config", "pgbouncer").stdout
+            text = printed(node)
             enter = network.enter(node.name)
             stack.callback(Bouncer(node.directory / "pgbouncer", POOLER_PORT, text, enter).stop)
         cluster.wait_whole()

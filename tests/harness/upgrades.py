@@ -14,7 +14,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.consumers import release
 from tests.harness.node import APPLICATION
 from tests.harness.places import free_ports
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 from tests.suite.servers import DEBIAN
 
 LIMIT_S = 90.0
@@ -170,7 +170,7 @@ def poolers(cluster):
     with ExitStack() as stack:
         found = {}
         for node in cluster:
-            port, text = node.config["pgbouncer"]["port"], node.command("config", "pgbouncer").stdout
+            port, text = node.config["pgbouncer"]["port"], printed(node)
             bouncer = Bouncer(node.directory / "pgbouncer", port, f"{text}query_wait_timeout = 3\n")
             stack.callback(bouncer.stop)
             found[make_conninfo(cluster.dsn([node]), port=port)] = bouncer

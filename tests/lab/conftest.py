@@ -23,7 +23,7 @@ ORDER = (
     ),
     *("test_adopt", "test_major_upgrade", "test_sites", "test_instances", "test_release_upgrade"),
     *("test_features_upgrade", "test_second_repository", "test_slow_shutdown", "test_routers", "test_restore"),
-    *("test_router_upgrade", "test_last_release", "test_production"),
+    *("test_router_upgrade", "test_defaults", "test_last_release", "test_production"),
 )
 
 
@@ -59,7 +59,8 @@ def hosts(pytestconfig, can_run_hosts):
             "appliance_commit_wait_builder": "n1",
             "appliance_firewall": True,
             "appliance_postgres_memory_mb": 1024,
-            "appliance_config": {"postgresql": {"parameters": {"max_connections": 120}}},
+            # Debian 12's PgBouncer pools by transaction only without protection.
+            "appliance_config": {"pooled_sessions": "off", "postgresql": {"parameters": {"max_connections": 120}}},
         }
         lab.groups = {"monitoring": {"n1": {}}}
         yield lab

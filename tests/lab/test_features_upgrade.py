@@ -11,9 +11,10 @@ import pytest
 
 from appliance import __version__
 from tests.compatibility.releases import RELEASES, source_archive
-from tests.lab.clients import pooled, writing
+from tests.lab.clients import dsn, pooled, writing
 from tests.lab.conftest import empty_hosts
 from tests.lab.host import SHARED, wait_until
+from tests.lab.protections import keep_old_behavior
 from tests.lab.test_major_upgrade import starts
 from tests.lab.test_release_upgrade import versions
 
@@ -79,7 +80,9 @@ def test_the_old_playbooks_build_both_sites(own_lab, release, tmp_path):
 
 def test_the_upgrade_fails_no_write_and_the_slot_continues_in_the_other_site(own_lab):
     lab, west, before = own_lab, own_lab.hosts["n4"], starts(own_lab)
-    with writing(lab, pooled(lab)) as writers:
+    keep_old_behavior(lab)
+    keep_old_behavior([west])
+    with writing(lab, [dsn(lab)]) as writers:  # the upgrade restarts the PgBouncers, which pool without protection
         with in_west(lab):
             lab.play("upgrade_appliance")
         primary = lab.healthy()

@@ -27,6 +27,7 @@ CRM = {
     "appliance_vip": REPLICA_VIP,
     "appliance_backup_path": SHARED,
     "appliance_node": {"http": {"tls": True}},
+    "appliance_config": {"synchronous_mode_strict": False},
 }
 WIKI = {"appliance_cluster": "wiki", "appliance_instance": True, "appliance_port_offset": 2}
 

@@ -96,7 +96,11 @@ def upgrade_and_finish(lab, old, new):
 @pytest.mark.long
 def test_the_playbook_checks_upgrades_rolls_back_and_finishes(own_lab, tmp_path):
     lab = own_lab
-    lab.variables = {"appliance_pgbouncer": True, "appliance_postgres_memory_mb": 512}
+    lab.variables = {
+        "appliance_pgbouncer": True,
+        "appliance_config": {"pooled_sessions": "off"},
+        "appliance_postgres_memory_mb": 512,
+    }
     install_oldest_minor(lab)
     lab.play("site")
     old = majors(lab)[0]

@@ -35,6 +35,7 @@ def test_destroy_needs_the_name_and_the_bundle_makes_two_nodes_and_a_witness(lab
     for host in lab:
         host.run("rm /etc/pip.conf")
     lab.variables, lab.nodes["n3"] = {"appliance_source": str(*dist.glob("*bundle*"))}, {"appliance_role": "witness"}
+    lab.variables["appliance_config"] = {"synchronous_mode_strict": False}
     assert "healthy · can lose 1 node" in lab.play("site").said
     assert [member["kind"] for member in lab.healthy().view()["members"]] == ["data", "data", "witness"]
 
@@ -48,7 +49,7 @@ def test_the_deb_runs_a_node_and_is_upgraded_under_its_postgresql(hosts, dist):
     host.run(f"apt-get -qq update; {install} /tmp/a.deb postgresql man-db")
     assert "--allow-data-loss" in host.run("MANWIDTH=200 man appliance")
     assert "appliance" in host.run("bash -c '. /usr/share/bash-completion/completions/appliance; complete -p'")
-    file = {"name": "n4", "cluster": "solo", "members": {"n4": f"{host.address}:7400"}}
+    file = {"name": "n4", "cluster": "solo", "members": {"n4": f"{host.address}:7400"}, "tls": "off"}
     file["bootstrap"] = {"application": {"user": "app", "database": "app"}}
     host.run("cat >/etc/appliance/node.yml; systemctl enable --now appliance", given=json.dumps(file).encode())
     wait_until(lambda: host.view()["members"], 20, "it has announced itself")

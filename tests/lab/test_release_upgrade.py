@@ -15,6 +15,7 @@ from tests.harness.arp import VIP
 from tests.harness.sweeper import REPOSITORY
 from tests.lab.clients import dsn, pooled, reached, writing
 from tests.lab.host import SHARED, wait_until
+from tests.lab.protections import keep_old_behavior
 from tests.lab.repository import install_oldest_minor
 from tests.lab.test_major_upgrade import majors, offer_version, starts, upgrade
 
@@ -40,13 +41,17 @@ def test_the_old_playbooks_build_the_old_release(own_lab, tmp_path):
     assert versions(lab) == {release.version}
 
 
-def test_the_upgrade_fails_no_write_and_restarts_no_server(own_lab):
+def test_the_upgrade_fails_no_direct_write_and_restarts_no_server(own_lab):
+    """The PgBouncers pool without protection, so the upgrade restarts them."""
     lab, before = own_lab, starts(own_lab)
-    with writing(lab, [*pooled(lab), dsn(lab, "--via", "vip")]):
+    keep_old_behavior(lab)
+    with writing(lab, [dsn(lab, "--via", "vip")]):
         lab.play("upgrade_appliance")
         assert versions(lab) == {__version__}
         wait_until(lambda: lab.healthy().view()["format"] > RELEASES[0].state_format, 60, "the new state format")
     assert starts(lab) == before
+    lab.variables["appliance_config"]["pooled_sessions"] = "off"
+    lab.hosts["n1"].run("appliance config set pooled_sessions=off --yes; appliance restart --pending --rolling --yes")
 
 
 def test_the_new_site_playbook_fails_no_write_and_restarts_no_server(own_lab):

@@ -17,6 +17,7 @@ def test_one_playbook_restores_every_archived_row_and_the_old_password_works(own
         "appliance_backup_path": SHARED,
         "appliance_backup_cipher_pass": SECRET,
         "appliance_pgbouncer": True,
+        "appliance_config": {"pooled_sessions": "off"},
         "appliance_postgres_memory_mb": 1024,
         "appliance_restore_ca_dir": str(lab.directory / "delivered"),
     }

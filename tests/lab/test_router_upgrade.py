@@ -14,7 +14,7 @@ from tests.harness.router import TABLE
 from tests.lab.host import SHARED, wait_until
 from tests.lab.test_major_upgrade import starts
 from tests.lab.test_release_upgrade import versions
-from tests.lab.test_routers import UNIT, clients, listed, offer_pgbouncer, poolers
+from tests.lab.test_routers import clients, listed, offer_pgbouncer, poolers
 
 pytestmark = [pytest.mark.long, pytest.mark.ordered]
 OLD = next(release for release in RELEASES if release.version == "0.4.0")
@@ -64,6 +64,10 @@ def deploy(lab, release, checkout):
 def upgrade_under_load(lab, release):
     host = lab.hosts["n4"]
     servers, children = starts(lab), poolers(host)
+    lab.hosts["n1"].run("appliance config set synchronous_mode_strict=true --yes")
+    assert "http.open" in lab.play("upgrade_appliance", fails=True).said
+    assert versions(lab) == {release.version}
+    lab.variables["appliance_node"] = {"http": {"tls": release is not OLD, "open": "monitoring"}}
     with clients(lab) as running:
         lab.play("upgrade_appliance")
         running.await_progress()
@@ -74,9 +78,9 @@ def upgrade_under_load(lab, release):
         assert starts(lab) == servers
         lab.hosts["n1"].run("appliance restart --pending --rolling --yes")
         running.await_progress()
-    assert running.errors == []
     assert set().union(*running.printed("write").values()) <= set(lab.healthy().sql("TABLE written").split())
-    assert poolers(host) == children
+    if release is not OLD:  # its PgBouncers pool without protection, so they are restarted
+        assert (running.errors, poolers(host)) == ([], children)
 
 
 def restore_old_backup(lab):
@@ -93,15 +97,13 @@ def test_the_old_playbooks_build_the_members_and_a_router(own_lab, tmp_path):
     assert tenant_seen_by_another_client(own_lab) == "first", "the fault that the upgrade must end"
 
 
-def test_applications_see_no_error_in_the_upgrade_of_the_members_and_their_router(own_lab):
+def test_no_commit_is_lost_in_the_upgrade_of_the_members_and_their_router(own_lab):
     upgrade_under_load(own_lab, OLD)
 
 
-def test_a_restart_of_the_router_protects_its_sessions(own_lab):
+def test_the_upgraded_router_protects_its_sessions(own_lab):
     lab = own_lab
-    assert router(lab)["unprotected"]
-    lab.hosts["n4"].run(f"systemctl stop {UNIT}; systemctl start {UNIT}")
-    wait_until(lambda: not router(lab)["unprotected"], 60, "the router reports no missing protection")
+    wait_until(lambda: not router(lab)["not_pooled"], 60, "the router pools by transaction")
     assert tenant_seen_by_another_client(lab) is None
     lab.healthy().run("appliance config set pooled_sessions=refuse --yes")
     with connect(lab) as connection, pytest.raises(psycopg.errors.FeatureNotSupported):

@@ -328,6 +328,7 @@ CLAUSES: Mapping[str, Clause] = {
             *of("n1", VOTES[:3]),
             appoints("n0", wanted=sync_set(1, "n1")),
         ),
+        twin=everywhere("standby_admits", constant(True), connection_gate),
     ),
     "R5: never opens or restarts below its pledge (T1; `crashed` guards it too)": Clause(
         together(

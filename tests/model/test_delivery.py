@@ -8,7 +8,7 @@ import pytest
 from appliance.cluster.config import Policy
 from appliance.cluster.names import slot_name
 from appliance.cluster.slots.values import KeptSlot, LogicalSlots, SlotSpec
-from appliance.ha.agent import hold_back
+from appliance.ha.agent import connection_gate, hold_back
 from appliance.ha.model.logical_slots import LogicalSeen
 from appliance.ha.model.observation import SenderSeen
 from appliance.ha.slots import physical
@@ -101,14 +101,17 @@ class WithStandbyConsumer(Model):
         return world
 
 
-@pytest.mark.parametrize("kept", [True, False])
-def test_a_former_primary_shows_no_lost_commit_if_slots_are_kept(kept):
+@pytest.mark.parametrize(("kept", "has_gate"), [(True, True), (False, True), (False, False)])
+def test_a_former_primary_shows_no_lost_commit(kept, has_gate, monkeypatch):
+    """R5a also keeps readers from it."""
+    if not has_gate:
+        monkeypatch.setattr(connection_gate, "_hides_commits", lambda *_: False)
     slots = LogicalSlots({"s": KeptSlot("s", "id", SlotSpec("app", "pgoutput"), 1)} if kept else {})
     model = WithStandbyConsumer(replace(agreed(3, BOTH), logical_slots=slots))
     checks, start = Checks(model), running(3, BOTH, left=Budget(writes=3, elections=1, crashes=2, cuts=2))
     worlds = (world for seed in range(20) for _, world in walk(model, start, Random(seed), 100))
     fault = next(filter(None, map(checks.fault, worlds)), "")
-    assert bool(fault) is not kept, fault
+    assert bool(fault) is not has_gate, fault
 
 
 def one_too_few(listed):

@@ -161,6 +161,7 @@ def agreed(count: int, *versions: SyncSet, fencing: str = "quorum", wanted_k: in
     """n0 is the open primary of epoch 1 on timeline 1, the others are standbys; `versions` are listed."""
     document = {
         "synchronous_mode": mode,
+        "synchronous_mode_strict": False,  # so that the sets may also be empty
         "synchronous_node_count": wanted_k,
         "failover": {"fencing": fencing},
     }

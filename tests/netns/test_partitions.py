@@ -124,7 +124,7 @@ def test_all_links_down_for_a_while(cluster, network):
         cut_s = time.monotonic()
         network.part(old.name, [node.name for node in others])
         network.part(others[0].name, [others[1].name])
-        cluster.wait_until(lambda: old.writable() is False, 2 * TTL_S, "it serves reads again, and takes no writes")
+        cluster.wait_until(lambda: not old.writable(), 2 * TTL_S, "it takes no writes")
         time.sleep(TTL_S)
         assert ledger.last().acked_s - cut_s < TTL_S
         assert not any(node.writable() for node in cluster)

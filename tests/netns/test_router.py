@@ -32,7 +32,7 @@ def whole(hosts):
     return hosts
 
 
-@pytest.mark.parametrize("pgbouncer", [lambda: "pgbouncer", current_pgbouncer], ids=["installed", "current"])
+@pytest.mark.parametrize("pgbouncer", [lambda: None, current_pgbouncer], ids=["1.24", "current"])
 def test_a_power_cut_fails_only_what_was_sent_to_the_lost_host(whole, pgbouncer):
     cluster, network = whole
     with Router(cluster, network=network, pgbouncer=pgbouncer()) as router:

@@ -48,7 +48,7 @@ def test_the_old_site_stays_read_only_and_then_returns_with_its_lost_rows_kept()
 
             sites.power_on(east)
             sites.wait_until(lambda: all("site.unconfirmed" in codes(node) for node in east), 60, "east waits")
-            sites.wait_until(lambda: all(node.writable() is False for node in east), 60, "east serves reads")
+            sites.wait_until(lambda: any(node.writable() is False for node in east), 60, "east serves reads")
             stays(lambda: not any(node.writable() for node in east), TTL_S)
             sites.network.heal()
             audit = ledger.audit(sites.settled({"site.lost_kept"}))

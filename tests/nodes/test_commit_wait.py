@@ -45,8 +45,7 @@ def test_it_is_turned_on_required_and_deleted():
             assert not shown(node)["pending_restart"]
         assert ", even if cancelled" in primary.command("status").stdout
         shutil.rmtree(directories[standby])
-        notice = f"{standby.name}: commit wait ends with the next restart"
-        cluster.wait_until(lambda: notice in str(primary.view()["notices"]), 30, notice, 0.3)
+        assert "after the next restart" in await_finding(cluster, primary, "commit_wait.in_force")["message"]
         do(primary, "restart", standby.name)
         await_state(cluster, standby, in_force=False)
         assert "not installed" in await_finding(cluster, primary, "commit_wait.required")["message"]
@@ -75,9 +74,9 @@ def test_a_major_upgrade_names_a_missing_module_before_writes_stop():
     with UpgradeCluster(17, 18, 1) as cluster:
         (modules_of(cluster["n1"]) / "appliance_commit_wait-18.so").unlink()
         primary = cluster.up().primary()
-        assert "PostgreSQL 18 has no commit wait module" in cluster.upgrade("--dry-run", "--keep-back", "none")
-        do(primary, "config", "set", "commit_wait=required")
         assert "PostgreSQL 18 has no commit wait module" in cluster.upgrade("--keep-back", "none", code=4)
+        do(primary, "config", "set", "commit_wait=off")
+        cluster.upgrade("--dry-run", "--keep-back", "none")
 
 
 def test_strict_mode_names_the_way_out_and_the_node_can_stop():

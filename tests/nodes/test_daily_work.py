@@ -158,6 +158,7 @@ def test_in_strict_mode_a_commit_waits_until_a_standby_is_back(cluster):
             commit = pool.submit(session.execute, "CREATE TABLE strictly AS SELECT 1")
             assert not wait([commit], timeout=4).done
         commit.result(20)
+    do(cluster.primary(), "config", "set", "synchronous_mode_strict=false")  # as the shared cluster had it
     assert cluster.wait_whole() is primary
 
 

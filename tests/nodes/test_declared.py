@@ -10,7 +10,7 @@ import pytest
 from tests.harness.cluster import APPLICATION, Cluster
 from tests.harness.operating import do
 from tests.harness.places import free_ports
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 from tests.suite.servers import prefix_of
 
 LIMIT_S = 60
@@ -125,7 +125,7 @@ def test_pgbouncer_follows_new_roles_and_passwords():
     (port,) = free_ports(1)
     with Cluster(1, config={"pgbouncer": {"port": port}}) as cluster:
         node = cluster.up().primary()
-        bouncer = Bouncer(node.directory / "pgbouncer", port, node.command("config", "pgbouncer").stdout)
+        bouncer = Bouncer(node.directory / "pgbouncer", port, printed(node))
         try:
             do(node, "config", "set", *SHOP)
             first = dsn(node, "--via", "pgbouncer")

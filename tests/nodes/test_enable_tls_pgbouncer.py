@@ -8,7 +8,7 @@ import pytest
 from tests.harness.cluster import APPLICATION, Cluster
 from tests.harness.places import free_ports
 from tests.nodes.test_enable_tls import restart
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 
 LIMIT_S = 30
 
@@ -22,7 +22,7 @@ def test_pgbouncer_follows_both_rounds():
         cluster.start()
         cluster.bootstrap()
         cluster.wait_until(lambda: host.writable() is False, LIMIT_S, "n2 is a standby")
-        bouncer = Bouncer(host.directory / "pgbouncer", port, host.command("config", "pgbouncer").stdout)
+        bouncer = Bouncer(host.directory / "pgbouncer", port, printed(host))
 
         def serves(sslmode):
             login = {"user": APPLICATION, "dbname": APPLICATION, "password": host.password(), "connect_timeout": 5}
@@ -30,7 +30,7 @@ def test_pgbouncer_follows_both_rounds():
                 return connection.execute("SELECT txid_current()").fetchone()
 
         def regenerate():
-            bouncer.file.write_text(host.command("config", "pgbouncer").stdout)
+            bouncer.file.write_text(printed(host))
             bouncer.send(signal.SIGHUP)
             cluster.wait_until(lambda: serves("require"), LIMIT_S, "PgBouncer serves clients with TLS")
 

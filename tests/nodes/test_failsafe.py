@@ -41,7 +41,7 @@ def test_r16_a_primary_without_a_quorum_goes_on_until_its_standby_does_not_promi
             _goes_on(primary)
             os.kill(standby.pid, signal.SIGSTOP)
             stopped_s = time.monotonic()
-            cluster.wait_until(lambda: primary.writable() is False, 2 * TTL_S, "nobody vouches for it any more")
+            cluster.wait_until(lambda: not primary.writable(), 2 * TTL_S, "nobody vouches for it any more")
             assert ledger.last().acked_s - stopped_s < TTL_S
             os.kill(standby.pid, signal.SIGCONT)
             for node in witnesses:

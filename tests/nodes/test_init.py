@@ -7,16 +7,20 @@ import subprocess
 import urllib.request
 
 import psycopg
+import pytest
 import yaml
 
+from appliance.postgres.config.modules import VARIABLE
 from tests.harness.cluster import START_LIMIT_S, Cluster
 from tests.harness.installation import UNDER_TEST
 from tests.harness.node import Node, Place
 from tests.harness.places import free_ports
+from tests.harness.protections import expect_protected
 
 HOSTS = {"n1": "127.0.0.11", "n2": "::1", "n3": "127.0.0.13"}
 
 
+@pytest.mark.timeout(500)
 def test_the_generated_directories_start_a_cluster_with_tls_on_every_port(tmp_path):
     raft, http, postgres = free_ports(3)
     out, path = tmp_path / "shop", tmp_path / "bin"
@@ -31,16 +35,28 @@ def test_the_generated_directories_start_a_cluster_with_tls_on_every_port(tmp_pa
         return done
 
     with Cluster(size=0) as cluster:
+        environment[VARIABLE] = str(cluster.directory / "modules")
         members = [f"{name}=[{host}]:{raft}" for name, host in HOSTS.items()]
         ports = [f"--http-port={http}", f"--postgres-port={postgres}"]
         state = f"--state-dir={cluster.directory}/{{name}}"
-        run("appliance", "init", "--cluster=shop", *members, "--witness=n3", *ports, state, f"--out={out}")
+        run(
+            "appliance",
+            "init",
+            "--cluster=shop",
+            *members,
+            "--witness=n3",
+            "--synchronous-mode-strict",
+            *ports,
+            state,
+            f"--out={out}",
+        )
         for name, host in HOSTS.items():
             file = cluster.directory / name / "node.yml"
             installed = run("sh", out / name / "install.sh", file)
             assert (f"is valid: node {name}" in installed.stdout, installed.stderr) == (True, "")
             shutil.rmtree(out / name)
             cluster.nodes[name] = Node(file.parent, Place(host, raft, http, postgres), yaml.safe_load(file.read_text()))
+            cluster[name].environment[VARIABLE] = environment[VARIABLE]
         cluster["n1"].config["postgresql"]["memory_mb"] = 512
         cluster["n2"].config["postgresql"]["memory_mb"] = 256
 
@@ -65,3 +81,4 @@ def test_the_generated_directories_start_a_cluster_with_tls_on_every_port(tmp_pa
             assert connection.execute("SHOW shared_buffers").fetchall() == [("32MB",)]
         assert "nothing to change" in cluster["n1"].command("config", "tune", "--yes").stdout
         assert cluster["n2"].command("certs", "renew").returncode == 0
+        expect_protected(cluster)

@@ -25,10 +25,9 @@ def test_r14_a_standby_that_somebody_promoted_while_the_others_were_away_confirm
     with Cluster() as cluster:
         old = cluster.up().primary()
         promoted, other = cluster.standbys()
-        for node in cluster:
+        for node in (other, old):
             node.lose_host()
-        promoted.start()
-        cluster.wait_until(lambda: promoted.order("SELECT 1"), 40, "it serves reads, alone")
+        cluster.wait_until(lambda: not promoted.view()["quorum"], 40, "it is alone")
         promoted.tell(signal.SIGSTOP)  # for a moment: it would end it after some milliseconds
         promoted.order(PROMOTE_AND_WRITE)
         promoted.tell(signal.SIGCONT)

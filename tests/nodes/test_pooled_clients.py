@@ -13,7 +13,7 @@ from tests.harness.findings import await_finding
 from tests.harness.ledger import Ledger
 from tests.harness.operating import do
 from tests.harness.places import free_ports
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 
 pytestmark = pytest.mark.timeout(300)
 
@@ -39,7 +39,7 @@ def pooled():
         cluster.start()
         cluster.bootstrap()
         for node, port in zip(cluster, ports, strict=True):
-            stack.callback(Bouncer(node.directory / "pgbouncer", port, node.command("config", "pgbouncer").stdout).stop)
+            stack.callback(Bouncer(node.directory / "pgbouncer", port, printed(node)).stop)
         dsns = [make_conninfo(cluster.dsn([cluster.wait_whole()]), port=port) for port in ports]
         cluster.wait_until(lambda: [psycopg.connect(dsn).close() for dsn in dsns], HEAL_LIMIT_S, "they accept clients")
         yield cluster, dsns

@@ -16,9 +16,9 @@ def test_a_primary_without_a_quorum_stops_writes_before_its_lease_ends(cluster):
         for standby in cluster.standbys():
             standby.lose_host()
         lost_s = time.monotonic()
-        cluster.wait_until(lambda: primary.writable() is False, 2 * TTL_S, "it serves reads again, and takes no writes")
+        primary.wait_postgres_gone(2 * TTL_S)
         assert ledger.last().acked_s - lost_s < TTL_S
-        cluster.wait_until(lambda: primary.health("/health") == 200, 10, "it is up, as a standby")
+        cluster.wait_until(lambda: "stays stopped" in primary.view()["doing"], 10, "it says why")
         _knows_nothing_new(primary)
         for node in cluster:
             if node is not primary:
@@ -45,4 +45,4 @@ def _knows_nothing_new(node):
     assert json.loads(explained.stdout)["explanation"]["primary"]["member"] == node.name
     refused = node.command("switchover", "--yes")
     assert refused.returncode == 3, refused
-    assert node.sql("SELECT count(*) > 0 FROM ledger") == [(True,)]
+    assert node.writable() is None, "it may have commits that an election discards, so it admits no reader"

@@ -7,7 +7,7 @@ import pytest
 
 from tests.harness.cluster import APPLICATION, Cluster
 from tests.harness.places import free_ports
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 
 LIMIT_S = 30
 
@@ -29,7 +29,7 @@ def pooled():
     (port,) = free_ports(1)
     with Cluster(1, config={"pgbouncer": {"port": port}}) as cluster:
         node = cluster.up().primary()
-        bouncer = Bouncer(node.directory / "pgbouncer", port, node.command("config", "pgbouncer").stdout)
+        bouncer = Bouncer(node.directory / "pgbouncer", port, printed(node))
         try:
             cluster.wait_until(lambda: not refusal(node), LIMIT_S, "PgBouncer serves clients")
             yield cluster, node, bouncer
@@ -70,7 +70,7 @@ def test_a_client_that_connects_before_the_promotion_does_not_leave_pgbouncer_re
         cluster.start()
         cluster.bootstrap()
         cluster.wait_until(lambda: [node.writable() for node in cluster] == [True, False, False], LIMIT_S, "all are up")
-        bouncer = Bouncer(host.directory / "pgbouncer", port, host.command("config", "pgbouncer").stdout)
+        bouncer = Bouncer(host.directory / "pgbouncer", port, printed(host))
         try:
             cluster.wait_until(lambda: not refusal(host), LIMIT_S, "PgBouncer serves clients")
             primary.lose_host()

@@ -12,8 +12,9 @@ from tests.harness.cluster import FAILURE_TIMEOUT_S, Cluster
 from tests.harness.crash import crash_and_fail_over
 from tests.harness.disk import Disk
 from tests.harness.ledger import Ledger
-from tests.harness.operating import standby_names
+from tests.harness.operating import do, standby_names
 from tests.harness.processes import send
+from tests.harness.protections import expect_no_commit_on_one_disk
 
 MOUNTS = pytest.mark.skipif(
     os.geteuid() != 0 or shutil.which("fsfreeze") is None, reason="mounts file systems: needs root"
@@ -255,3 +256,12 @@ def test_without_a_standby_the_primary_goes_on_alone_and_nobody_else_becomes_pri
         primary.start()
         after = cluster.wait_whole()
         assert after.sql("SELECT a FROM t") == [(1,)]
+
+
+@pytest.mark.gate("R7c")
+def test_by_default_a_commit_waits_while_no_standby_streams(cluster):
+    do(cluster.primary(), "config", "set", "synchronous_mode_strict=null")
+    try:
+        expect_no_commit_on_one_disk(cluster)
+    finally:
+        do(cluster.primary(), "config", "set", "synchronous_mode_strict=false")

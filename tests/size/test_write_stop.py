@@ -10,7 +10,7 @@ from psycopg.conninfo import make_conninfo
 from tests.harness.cluster import Cluster
 from tests.harness.places import free_ports
 from tests.harness.slow_postgres import Delay
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 from tests.size.large import LIMIT_S, TIMEOUT
 
 pytestmark = TIMEOUT
@@ -48,7 +48,7 @@ def test_pooled_clients_wait_for_a_slow_shutdown(start):
     def bootstrap_with_poolers(*arguments):  # the cluster is not healthy without them
         Cluster.bootstrap(cluster, *arguments)
         for node, port in zip(cluster, ports, strict=True):
-            stack.callback(Bouncer(node.directory / "pgbouncer", port, node.command("config", "pgbouncer").stdout).stop)
+            stack.callback(Bouncer(node.directory / "pgbouncer", port, printed(node)).stop)
 
     cluster.bootstrap = bootstrap_with_poolers
     with ExitStack() as stack:

@@ -1,6 +1,6 @@
 """Authenticate requests by unix socket user (root or the node's user), token, or client certificate.
 
-Reads need no authentication unless node.yml requires it. The middleware authenticates before it reads a body.
+`http.open` in node.yml says which reads need none. The middleware authenticates before it reads a body.
 """
 
 import base64
@@ -25,7 +25,7 @@ from appliance.status.audit import USER_HEADER, with_person
 class Admission:
     """The settings of the `http` section that decide which requests are served."""
 
-    open: Literal["all", "health", "none"] = "all"
+    open: Literal["all", "monitoring", "health", "none"] = "all"
     rate_limit: int = 0
     allowlist: tuple[str, ...] = ()
     allowlist_include_members: bool = False

@@ -18,6 +18,8 @@ class Page:
     def __init__(self, **labels: str) -> None:
         self._common = _pairs(labels)
         self._lines: list[str] = []
+        self.hidden_labels = frozenset[str]()
+        """a sample with one of these labels is omitted"""
 
     def gauge(self, name: str, help_text: str, value: float | None) -> None:
         if value is not None:
@@ -62,6 +64,8 @@ class Page:
         self._lines.append(f"# HELP {name} {help_text}\n# TYPE {name} {kind}\n")
 
     def _sample(self, name: str, value: float, /, **labels: str) -> None:
+        if not self.hidden_labels.isdisjoint(labels):
+            return
         more = f",{_pairs(labels)}" if labels else ""
         self._lines.append(f"{name}{{{self._common}{more}}} {+value}\n")  # unary + turns True into 1
 

@@ -32,6 +32,8 @@ _LAST_UNIX_S = 253402300799
 HEALTH_TAGS_BYTES = 2048
 """The size of the tags in the body of a health check. `/patroni` and `/cluster` show all tags."""
 
+_PRIVATE_KEYS = frozenset({"usename", "pending_restart_reason"})
+
 Document = dict[str, object]
 
 
@@ -60,6 +62,15 @@ def read(
         case _:
             document = patroni_document(published, now_s, tags_limit_bytes=HEALTH_TAGS_BYTES)
             return health(published, path, query, now_s), document
+
+
+def for_strangers(document: object) -> object:
+    """Leave out the names of roles and the values of settings, at any depth."""
+    if isinstance(document, list):
+        return [for_strangers(item) for item in document]
+    if isinstance(document, Mapping):
+        return {key: for_strangers(value) for key, value in document.items() if key not in _PRIVATE_KEYS}
+    return document
 
 
 def config_document(state: ClusterState, *, secrets: bool) -> Document:

@@ -14,15 +14,17 @@ from appliance.api.http.dispatcher import Dispatcher
 from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import TOKEN, AtDesk, SeesSecrets, answer
 from appliance.api.v1.router import Router
+from appliance.api.v1.schemas import HostView
 from appliance.cluster.json_values import from_json
 from appliance.cluster.records import Right
 from appliance.cluster.redaction import hidden_parameter
 from appliance.cluster.values import NodeRole
 from appliance.frozen import replace
-from appliance.status.local_server import AskOverrides, AskServerLog, Overrides, ServerLogLines
+from appliance.status.local_server import AskChecks, AskOverrides, AskServerLog, HostChecks, Overrides, ServerLogLines
 
 _LOG_LIMIT_S = 6.0
 _OVERRIDES_LIMIT_S = 3.0
+_CHECKS_LIMIT_S = 8.0
 router = Router(prefix="/api/v1", dependencies=[TOKEN])
 _ERRORS: dict[int | str, dict[str, Any]] = {401: {"model": Problem}, 403: {"model": Problem}, 404: {"model": Problem}}
 
@@ -64,6 +66,17 @@ async def overrides(
     at_login = sorted({name for each in answers for name in each.at_login})
     silent += tuple(name for each in answers for name in each.silent)
     return answer(Overrides(tuple(found), tuple(at_login), silent))
+
+
+@router.get("/members/{name}/checks", response_model=HostView, responses=_ERRORS | {503: {"model": Problem}})
+async def member_checks(dispatcher: AtDesk, name: str) -> JSONResponse:
+    """Get the result of `/checks` on another member, for a client that has no credential there."""
+    if name not in dispatcher.gateway.published().state.members:
+        raise ProblemError(problem(404, "member.unknown", f"{name!r} is not a member"))
+    answers, _ = await _ask_each(dispatcher, [name], AskChecks(), HostChecks, _CHECKS_LIMIT_S)
+    if not answers:
+        raise ProblemError(problem(503, "member.unreachable", f"{name} has not answered"))
+    return answer(HostView(name, answers[0].version, answers[0].checks))
 
 
 def _data_members(dispatcher: Dispatcher) -> list[str]:

@@ -87,7 +87,7 @@ class FromBackupBody(Body):
     stanza: Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$", description="It is only read.")]
     target: TargetBody
     allow_damage: AllowDamage = False
-    with_config: Annotated[StrictBool, Field(description="Also restore the cluster configuration.")] = False
+    with_config: Annotated[StrictBool, Field(description="Also restore the cluster configuration.")] = True
     keep_passwords: Annotated[
         StrictBool, Field(description="Leave the applications' passwords as they are in the backup.")
     ] = False

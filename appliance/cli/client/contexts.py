@@ -8,6 +8,7 @@ from pathlib import Path
 
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
+from appliance.config.instances import installed
 from appliance.input import InputError, read_file, read_toml
 
 Contexts = Mapping[str, Mapping[str, str]]
@@ -79,12 +80,13 @@ def listed(output: Format) -> int:
 
 
 def add(name: str, api: str, token_file: str, ca: str) -> int:
-    """Save a context. It becomes the current one if none is selected."""
+    """Save a context. It becomes the current one if none is selected, unless commands address this host's node."""
     current, known = read()
+    selects = not current and not installed()
     files = {"token_file": token_file, "ca": ca}
     found = {key: str(Path(file).expanduser().absolute()) for key, file in files.items() if file}
-    _write(current or name, {**known, name: {"api": api, **found}})
-    if not current:
+    _write(name if selects else current, {**known, name: {"api": api, **found}})
+    if selects:
         say(sys.stderr, f"commands now use the context {name!r}; `appliance contexts use none` returns to this host")
     return Code.DONE
 

@@ -181,9 +181,14 @@ class Layout:
             raise CommandError(Code.USAGE, message) from None
         return _addressing(site or SITES[0], directory, nodes)
 
-    def store(self, ttl: str, *, backups: bool = False, bin_dir: Path | None = None) -> None:
+    def store(self, ttl: str, *, backups: bool = False, bin_dir: Path | None = None, commit_wait: bool = True) -> None:
         """Write all files. The manifest comes last, because it marks the others as complete."""
-        files = {node: self._settings(node, ttl, bin_dir, backups=backups) for node in self.all_nodes}
+        config: dict[str, object] = {"ttl": ttl} if ttl else {}
+        if not commit_wait:
+            config["commit_wait"] = "off"
+        if len(self.nodes) == 2:  # a demo of two nodes shows a failover, after which one is left
+            config["synchronous_mode_strict"] = False
+        files = {node: self._settings(node, dict(config), bin_dir, backups=backups) for node in self.all_nodes}
         _check(files[self.nodes[0]])
         self._issue()
         if backups:
@@ -209,8 +214,9 @@ class Layout:
             authorities = (first.certificates / "ca.crt" for first, *_ in self.clusters)
             write(self.bundle, "".join(file.read_text(encoding="utf-8") for file in authorities))
 
-    def _settings(self, node: DemoNode, ttl: str, bin_dir: Path | None, *, backups: bool) -> dict[str, object]:
-        config: dict[str, object] = {"ttl": ttl} if ttl else {}
+    def _settings(
+        self, node: DemoNode, config: dict[str, object], bin_dir: Path | None, *, backups: bool
+    ) -> dict[str, object]:
         if node.group is not None:
             config["citus"] = {"group": node.group, "database": APPLICATION}
         return {
@@ -221,7 +227,7 @@ class Layout:
             },
             "state_dir": str(node.directory),
             "raft": {"listen": f"{HOST}:{node.raft_port}"},
-            "http": {"listen": f"{HOST}:{node.http_port}"},
+            "http": {"listen": f"{HOST}:{node.http_port}", "open": "all"},
             "postgresql": {"listen": f"{HOST}:{node.postgres_port}", **({"bin_dir": str(bin_dir)} if bin_dir else {})},
             "bootstrap": {
                 "config": config | ({"backup": {"enabled": True}} if backups else {}),

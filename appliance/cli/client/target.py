@@ -180,7 +180,7 @@ def _endpoint(path: Path) -> Endpoint:
         socket = Path(http.get("socket") or state_dir / SOCKET)
         if "cluster" in raw and socket.is_socket():
             ca = str(state_dir / SERVER_CA if tls.get("server_ca") else tls.get("ca", ""))
-            certificate = _member_certificate(http.get("open", "all"), tls.get("cert"), tls.get("key"))
+            certificate = _member_certificate(http.get("open", ""), tls.get("cert"), tls.get("key"))
             return Endpoint("", socket, ca=ca, certificate=certificate)
     from appliance.cli.client.node_file import load
 

@@ -71,9 +71,13 @@ def bootstrap(
     backup: targets.BackupLabel = "",
     allow_damage: targets.AllowDamage = False,
     with_config: Annotated[
-        bool,
-        typer.Option("--with-config", help="Also restore the cluster configuration; bootstrap.config overrides it."),
-    ] = False,
+        bool | None,
+        typer.Option(
+            "--with-config/--without-config",
+            help="Restore the backup's cluster configuration, with bootstrap.config on top. Default: restore it.",
+            show_default=False,
+        ),
+    ] = None,
     keep_passwords: Annotated[
         bool,
         typer.Option(
@@ -113,14 +117,14 @@ def bootstrap(
         body["from_backup"] = {
             "stanza": from_backup,
             "target": target,
+            "with_config": with_config is not False,
             **targets.accepted(
                 allow_damage=allow_damage,
-                with_config=with_config,
                 keep_passwords=keep_passwords,
                 repo_target_time=targets.repository_time(repo_target_time),
             ),
         }
-    elif any((to, to_lsn, to_name, latest, timeline, backup, allow_damage, with_config)):
+    elif any((to, to_lsn, to_name, latest, timeline, backup, allow_damage, with_config is not None)):
         raise CommandError(Code.USAGE, "a restore target needs --from-backup STANZA")
     elif keep_passwords or repo_target_time:
         raise CommandError(Code.USAGE, "--keep-passwords and --repo-target-time need --from-backup STANZA")

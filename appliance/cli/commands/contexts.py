@@ -33,7 +33,7 @@ def add(
 ) -> int:
     """Save a cluster's API URLs and credentials as a context.
 
-    Replaces a context with the same name. If no context is selected, the new one becomes the current context.
+    Replaces a context with the same name. If no context is selected and this host has no node, it becomes current.
     """
     from appliance.cli.client import contexts
     from appliance.cli.client.target import node_url

@@ -57,6 +57,14 @@ def init(
     http_port: Annotated[
         int, typer.Option(metavar="PORT", min=1, max=65535, help="Serve the HTTPS API on this port.")
     ] = 8008,
+    synchronous_mode_strict: Annotated[
+        bool | None,
+        typer.Option(
+            help="Make commits wait while no standby streams, or let them continue on one disk. Required with two data"
+            " nodes; with more, they wait by default.",
+            show_default=False,
+        ),
+    ] = None,
 ) -> int:
     """Write node.yml and certificates for each host.
 
@@ -78,5 +86,6 @@ def init(
         state_dir=str(instance.state_dir) if Path(state_dir) == DEFAULT_STATE_DIR else state_dir,
         postgres_port=postgres_port,
         http_port=http_port,
+        strict=synchronous_mode_strict,
     )
     return write.write(plan.plan(members, options), out or cluster, instance)

@@ -24,7 +24,7 @@ from appliance.cli.client.demo_layout import (
 )
 from appliance.cli.demo.backups import obstacle
 from appliance.cli.demo.citus import citus_bin_dir
-from appliance.cli.demo.commit_wait import provide_module
+from appliance.cli.demo.commit_wait import WITHOUT_MODULES, provide_module
 from appliance.cli.demo.place import become_run_user, prepare
 from appliance.cli.demo.ports import Ports
 from appliance.cli.demo.processes import noted, own_command
@@ -69,7 +69,6 @@ def foreground(directory: str, asked: Asked) -> int:
     become_run_user(place)
     with contextlib.closing(Ports()) as ports:
         layout = _layout(place, asked, ports)
-        provide_module(place, citus=bool(layout.workers))
         _supervise(layout, _router(layout, asked, ports), asked.timeout_s, default=default)
     say(sys.stderr, f"stopped; the data is in {place}: `demo up` starts it again, `demo down` removes it")
     return Code.DONE
@@ -138,11 +137,16 @@ def _layout(place: Path, asked: Asked, ports: Ports) -> Layout:
     if is_demo(place):
         layout = Layout.load(place)
         ports.reserve_existing(layout)
+        provide_module(place, citus=bool(layout.workers))
         say(sys.stderr, f"starting the {len(layout.all_nodes)} existing nodes in {place} with their original settings")
         return layout
     layout = plan(place, asked.nodes, ports.reserve_from, asked.sites, asked.workers)
     bin_dir = citus_bin_dir() if asked.workers else None
-    layout.store(asked.ttl, backups=not (layout.other_site or layout.workers or obstacle()), bin_dir=bin_dir)
+    has_module = provide_module(place, citus=bool(asked.workers))
+    if not has_module:
+        say(sys.stderr, WITHOUT_MODULES)
+    backups = not (layout.other_site or layout.workers or obstacle())
+    layout.store(asked.ttl, backups=backups, bin_dir=bin_dir, commit_wait=has_module)
     return layout
 
 

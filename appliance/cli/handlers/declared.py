@@ -1,9 +1,11 @@
 """The part of `config`, `dsn` and `passwords rotate` that concerns declared roles and databases."""
 
 import copy
+import shlex
 import time
-from collections.abc import Mapping
-from contextlib import suppress
+from collections.abc import Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
 from typing import Any
 
 from appliance.cli.client.api import Client
@@ -17,6 +19,9 @@ from appliance.cluster.declared.values import ACTS_ONCE, REDECLARE, Role
 
 _WAIT_S = 60.0
 _POLL_S = 0.1
+_MAY_CONNECT = "SELECT has_database_privilege($1, $2, 'CONNECT')"
+_REPLAY_S = 2.0
+"""A standby may not have replayed a new grant yet."""
 
 
 def _declarations(document: Mapping[str, object]) -> Policy:
@@ -115,3 +120,20 @@ def database_of(policy: Policy, user: str) -> str:
         if owned:
             return owned[0]
     return ""
+
+
+def expect_connect_privilege(configs: Sequence[Path], user: str, database: str) -> None:
+    """Fail with exit code 4 if this host's PostgreSQL shows that the role cannot connect to the database."""
+    from appliance.cli.client.node_file import load
+    from appliance.postgres.client.monitor import Monitor
+    from appliance.postgres.util.errors import PostgresError
+
+    for section in (load(path).postgresql for path in configs):
+        with suppress(PostgresError), closing(Monitor(section.socket_dir, section.port)) as monitor:
+            until_s = time.monotonic() + _REPLAY_S
+            while monitor.execute(_MAY_CONNECT, [user, database])[0][0] != "t":
+                if time.monotonic() > until_s:
+                    fix = f"appliance config set {shlex.quote(f'databases.{database}.connect.{user}={{}}')}"
+                    raise CommandError(Code.REFUSED, f"{user} cannot connect to {database}; run `{fix}`")
+                time.sleep(_POLL_S)
+            return

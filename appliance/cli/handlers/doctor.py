@@ -22,6 +22,7 @@ def doctor(output: Format, *, everything: bool = False) -> int:
     view = client.cluster()
     with waiting("checking every host"):
         found = [*cluster_findings(view), *_hosts(client, view), *_routers(client, view), *_tuning(client)]
+    found = _without_repeats(found, view)
     found.sort(key=lambda each: _ORDER.get(each["severity"], 0))
     rows = [[f["member"] or "-", f["code"], f["severity"], f["detail"], f["remedy"]] for f in found]
     text = finding_lines(found, everything=everything)
@@ -32,6 +33,17 @@ def doctor(output: Format, *, everything: bool = False) -> int:
     if worst & {"critical", "stale"}:
         return Code.CRITICAL
     return Code.DEGRADED if "degraded" in worst else Code.DONE
+
+
+def _without_repeats(found: list[Found], view: Found) -> list[Found]:
+    """Keep a missing protection once: both the status and the hosts' checks report it."""
+    in_status = list(reported_findings(view))
+    reported = {(each["member"], each["code"]) for each in in_status}
+    return [
+        each
+        for each in found
+        if each in in_status or reported.isdisjoint({(each["member"], each["code"]), ("", each["code"])})
+    ]
 
 
 def reported_findings(view: Found) -> Iterator[Found]:
@@ -69,11 +81,7 @@ def _production_advice(view: Found) -> Iterator[Found]:
         remedy = "add data nodes or a witness with `appliance members add NAME`, until there are three voters"
         yield _finding("", "cluster.few_voters", "advice", detail, remedy)
     sync, data_nodes = view["sync"], sum(member["kind"] == "data" for member in view["members"])
-    if sync and sync["mode"] == "off" and view["primary"]:
-        detail = "synchronous_mode is off, so a failover can lose acknowledged commits"
-        remedy = "run `appliance config set synchronous_mode=quorum`, unless you accept that loss"
-        yield _finding("", "sync.off", "advice", detail, remedy)
-    elif sync and 0 < sync["k"] < (wanted := (data_nodes - 1) // 2):
+    if sync and 0 < sync["k"] < (wanted := (data_nodes - 1) // 2):
         detail = (
             f"commits wait for {counted(sync['k'], 'standby')}, too few to lose {wanted} of {data_nodes} data nodes"
         )
@@ -82,17 +90,26 @@ def _production_advice(view: Found) -> Iterator[Found]:
 
 def _hosts(client: Client, view: Found) -> Iterator[Found]:
     """Fetch each node's own host checks. An unreachable node becomes a finding."""
-    first = client.endpoints[0]
     for member in view["members"]:
-        own = member["name"] == view["node"]
-        asked = client if own else Client([first.other_member(member["api_url"])])
+        name = member["name"]
         try:
-            host = asked.read("/api/v1/checks")
+            host = _host_checks(client, member, is_own=name == view["node"])
         except CommandError as error:
-            hint = "pass --api URL and --token; the node's http.open setting requires a token"
-            yield unasked(member["name"], error, hint)
+            yield unasked(name, error, "pass --api URL and --token; the node's http.open setting requires a token")
             continue
         yield from host_findings(member["name"], host["checks"])
+
+
+def _host_checks(client: Client, member: Found, *, is_own: bool) -> Found:
+    """Ask the member's own API, which also shows that it is reachable. If it wants a token, ask through this node."""
+    if is_own:
+        return client.read("/api/v1/checks")
+    try:
+        return Client([client.endpoints[0].other_member(member["api_url"])]).read("/api/v1/checks")
+    except CommandError as error:
+        if error.code is not Code.NOT_ALLOWED:
+            raise
+    return client.read(f"/api/v1/members/{member['name']}/checks")
 
 
 def _routers(client: Client, view: Found) -> Iterator[Found]:

@@ -13,7 +13,7 @@ from appliance.cli.client.demo_layout import HOST, ROUTER_PORT, Layout
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import Target, find_target, own_file
 from appliance.cli.handlers import dsn_router
-from appliance.cli.handlers.declared import database_of, read_declarations
+from appliance.cli.handlers.declared import database_of, expect_connect_privilege, read_declarations
 from appliance.cli.handlers.dsn_drivers import SPELLINGS
 from appliance.cli.handlers.dsn_sites import check_bundle, peer_hosts, site_link, write_bundle
 from appliance.cli.handlers.restart import role_of, with_role
@@ -122,7 +122,6 @@ def dsn(role: Role, form: Form, output: Format, ca: str, via: Via, login: Login)
         hosts = _by_way_of(via, role, hosts, own_file(f"--via {via}"))
     if via is Via.PGBOUNCER:
         _warn_if_unprotected(view, "poolers_unprotected")
-        _warn_if_closed(view, "rw", "connect directly, without --via")
     return _print(hosts, _printable(target, view, form, via, login), role, form, output, ca)
 
 
@@ -145,7 +144,6 @@ def router(role: str, form: Form, output: Format, listen: str | None, login: Log
     application = _printable(target, view, form, Via.ROUTER, login)
     if role != "session":
         _warn_if_unprotected(view, "routers_unprotected")
-        _warn_if_closed(view, role, "use --role session")
     listed = dsn_router.read_routers(Client(target.endpoints))
     options = dict.fromkeys(("target_session_attrs", *CLIENT_PATIENCE), "")
     notes = [dsn_router.why_not_admitted(listed, host, port, application.user)]
@@ -172,15 +170,6 @@ def _warn_if_unprotected(view: Document, field: str) -> None:
     causes = (view.get("pooled_sessions") or {}).get(field, ["the member that answered has no session module"])
     if causes:
         say(sys.stderr, f"appliance: clients of this port share their settings, role and locks: {'; '.join(causes)}")
-
-
-def _warn_if_closed(view: Document, role: str, advice: str) -> None:
-    """Reads go to any member that has the module."""
-    lacking = {each["member"] for each in view.get("problems", ()) if each["code"] == "sessions.module_missing"}
-    serving = {m["name"] for m in view["members"] if m["port"] and (role == "ro" or m["role"] == "primary")}
-    if serving and serving <= lacking:
-        cause = f"the session module is not loaded on {', '.join(sorted(serving))}"
-        say(sys.stderr, f"appliance: this port refuses its clients, because {cause}; {advice}")
 
 
 def all_sites(role: Role, form: Form, output: Format, ca: str, bundle: str, login: Login) -> int:
@@ -268,6 +257,8 @@ def chosen_login(target: Target, view: Document, login: Login) -> Application:
 def _printable(target: Target, view: Document, form: Form, via: Via, login: Login) -> Application:
     """Return the login for applications. Only a demo's has the node's key, which is superuser in all Citus groups."""
     application = current_login(chosen_login(target, view, login), view)
+    if login.user or login.database:
+        expect_connect_privilege(target.configs, application.user, application.database)
     if via in {Via.PGBOUNCER, Via.ROUTER} or not is_citus_database(view, application.database):
         return application
     if target.demo is None:

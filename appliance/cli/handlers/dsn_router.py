@@ -5,8 +5,7 @@ from collections.abc import Sequence
 
 from appliance.cli.client.api import Client, Document
 from appliance.cli.term.exits import CommandError
-from appliance.cluster.addresses import join_address
-from appliance.status.notices import is_loopback
+from appliance.cluster.addresses import is_loopback, join_address
 
 
 def read_routers(client: Client) -> Document | None:

@@ -25,11 +25,15 @@ from appliance.config.paths import DEFAULT_STATE_DIR
 from appliance.config.shared import SECTIONS, shared_settings
 from appliance.config.tls import TlsSection
 from appliance.frozen import frozen
+from appliance.ha.model.commit_wait import CommitWait
+from appliance.ha.model.protections import Host
+from appliance.node.diagnostics.local_host import local_host, module_problem
 from appliance.node.membership import join_client
 from appliance.node.membership.join_client import JoinProblem
 from appliance.node.membership.join_token import JoinTicket, JoinTicketError, decode
 from appliance.node.runtime.rpc import Joined
 from appliance.node.tls.certificates import served_hosts, write_readable
+from appliance.postgres.config.modules import COMMIT_WAIT
 from appliance.words import escaped
 
 
@@ -78,7 +82,8 @@ def join(token: str, here: Here, timeout_s: float) -> int:
     hosts = (*here.hosts, *(served_hosts(known) if known else ()))
     try:
         with waiting("joining the cluster"):
-            joined = join_client.join(invitation, address, tls, hosts, timeout_s, known.role.value if known else "")
+            role = known.role.value if known else ""
+            joined = join_client.join(invitation, address, tls, hosts, timeout_s, role, _host(invitation, known))
     except JoinProblem as problem:
         if not problem.answered:
             hint = "check that the members' nodes are running and that this host can reach their Raft ports"
@@ -98,6 +103,13 @@ def join(token: str, here: Here, timeout_s: float) -> int:
     )
     say(sys.stdout, f"{invitation.member} is a member of {joined.cluster}; now start its node process")
     return Code.DONE
+
+
+def _host(invitation: JoinTicket, known: NodeConfig | None) -> Host:
+    """Without a node.yml, the new file takes over the choices of a member, so only the module is in question."""
+    if known is not None:
+        return local_host(known)
+    return Host(invitation.member, commit_wait=CommitWait(problem=module_problem(COMMIT_WAIT, None)))
 
 
 def _address(invitation: JoinTicket, known: NodeConfig | None, path: Path, given: str) -> str:
@@ -157,6 +169,8 @@ def _write_config(path: Path, invitation: JoinTicket, joined: Joined, tls: TlsSe
     if tls is not None:
         paths: Mapping[str, Path] = {"ca": tls.ca, "cert": tls.cert, "key": tls.key}
         settings["tls"] = {name: str(place) for name, place in paths.items()}
+    else:
+        settings["tls"] = "off"  # the cluster has none
     path.parent.mkdir(mode=0o755, parents=True, exist_ok=True)
     write_readable(path, yaml.safe_dump(settings, sort_keys=False))
 

@@ -16,7 +16,7 @@ from appliance.cli.term.output import say
 from appliance.config.model import NodeConfig
 from appliance.ha.model.lag import LAG_LIMIT_S
 from appliance.node.routing.pgbouncer_version import driver_settings, version_of
-from appliance.node.routing.pooler import DATABASES, LISTEN, USERS
+from appliance.node.routing.pooler import DATABASES, LISTEN, RULES, USERS
 from appliance.node.routing.sessions import tracked_parameters, tracking_line
 from appliance.postgres.config.settings import CA_BUNDLE
 from appliance.words import CONTROLS
@@ -63,10 +63,11 @@ _PGBOUNCER = """\
 %include {directory}/{listen}
 listen_port = {port}
 unix_socket_dir = {directory}
-auth_type = scram-sha-256
+; The node writes the cluster's pg_hba rules and the roles into these files.
+auth_type = hba
+auth_hba_file = {directory}/{rules}
 auth_file = {directory}/{users}
-; Clients can be paused and redirected to another server only between transactions.
-pool_mode = transaction
+; Set no pool_mode. The node's entry pools by transaction when that is safe, and your own entries use sessions.
 max_client_conn = 2000
 {drivers}\
 log_connections = 0
@@ -168,6 +169,7 @@ def _pgbouncer(config: NodeConfig, *, citus: bool = False) -> str:
         raise CommandError(Code.REFUSED, message)
     text = _PGBOUNCER if config.tls is None else _PGBOUNCER + _PGBOUNCER_TLS + (_PGBOUNCER_CITUS if citus else "")
     files = {"directory": config.pgbouncer_dir, "databases": DATABASES, "users": USERS, "listen": LISTEN}
+    files["rules"] = RULES
     version = version_of("pgbouncer") or version_of("/usr/sbin/pgbouncer")
     files["drivers"] = driver_settings(version)
     files["tracked"] = tracking_line(tracked_parameters(version, has_module=False))  # the node's file can extend it

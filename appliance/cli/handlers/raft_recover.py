@@ -36,6 +36,9 @@ from appliance.node.membership.quorum_recovery import (
 from appliance.node.membership.recovery_archive import search_for_recovery
 
 ANSWER_LIMIT_S = 1.0
+_STARTS_ALONE = (
+    "unless synchronous_mode_strict is true, the new primary accepts commits alone until the first standby streams"
+)
 
 
 @frozen
@@ -87,6 +90,7 @@ def recover(others: Sequence[str], dead: Sequence[str], left: str, manner: Recov
         archive_end=archive.position if archive is not None else None,
     )
     checks += archive_checks
+    checks += (Check("sync.starts_alone", "", True, _STARTS_ALONE),)
     document = {"copies": to_json([own, *copies]), "checks": to_json(checks)}
     plan = [*_table([own, *copies]).lines(), "", *check_lines(document["checks"])]
     if manner.dry_run:

@@ -9,6 +9,7 @@ from appliance.cli.client.api import Client, Document, cluster_problems
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import find_target
 from appliance.cli.handlers.check_table import check_lines
+from appliance.cli.handlers.upgrade_protections import protection_checks
 from appliance.cli.term.exits import Code
 from appliance.cli.term.output import Format, Table, emit
 from appliance.cluster.state import FORMAT
@@ -21,11 +22,11 @@ _INTERRUPTIBLE = {"backup", "drill", "expire", "backup_verify", "pin", "unpin", 
 
 def check(output: Format) -> int:
     target = find_target()
-    for file in target.configs:
-        load(file)  # this version must be able to parse it
+    configs = [load(file) for file in target.configs]  # this version must be able to parse them
     client = Client(target.endpoints)
     view, operations = client.cluster(), client.read("/api/v1/operations")["operations"]
-    found = [asdict(one) for one in checks(view, operations, __version__, FORMAT)]
+    results = [*checks(view, operations, __version__, FORMAT), *protection_checks(client, view, configs)]
+    found = [asdict(one) for one in results]
     ok = all(one["ok"] for one in found)
     table = Table(["CHECK", "MEMBER", "OK", "DETAIL"], [list(map(str, one.values())) for one in found])
     emit({"version": __version__, "ok": ok, "checks": found}, table, output, text=check_lines(found))
@@ -37,7 +38,8 @@ def checks(view: Document, operations: Sequence[Document], version: str, known_f
     detail = f"the cluster uses state format {used}; {version} supports up to format {known_format}"
     yield Check("upgrade.format", "", used <= known_format, detail)
     is_healthy = view["verdict"] == "healthy" or bool(view.get("problems") and not cluster_problems(view))
-    yield Check("upgrade.spare", "", view["can_lose"] > 0 or is_healthy, view["summary"])
+    is_new = view.get("system_identifier") == ""
+    yield Check("upgrade.spare", "", view["can_lose"] > 0 or is_healthy or is_new, view["summary"])
     running = [each for each in operations if each["phase"] not in _DORMANT]
     for each in running:
         ok = each["kind"] in _INTERRUPTIBLE

@@ -15,7 +15,7 @@ DEFAULT_SCHEDULES = {
     "backup.incremental": "daily 01:00",
     "backup.drill": "sat 03:00",
     "backup.verify": "off",
-    "integrity.verify": "off",
+    "integrity.verify": "wed 03:00",
 }
 
 _WEEK_S = 7 * DAY_S

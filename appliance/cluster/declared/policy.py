@@ -98,6 +98,12 @@ def _with_default_role(key: str, roles: object) -> Iterator[str]:
             yield f"{key}.{name}.default_role"
 
 
+def _with_connect(key: str, databases: object) -> Iterator[str]:
+    for name, database in sorted(databases.items()) if isinstance(databases, Mapping) else ():
+        if isinstance(database, Mapping) and "connect" in database:
+            yield f"{key}.{name}.connect"
+
+
 SETTINGS: Mapping[str, Setting] = {
     "roles": Setting(
         "roles",
@@ -123,8 +129,10 @@ SETTINGS: Mapping[str, Setting] = {
             locale=_name,
             schemas=_objects(Schema, owner=_name),
             extensions=_objects(Extension, schema=_name, version=_name),
+            connect=_objects(Membership),
         ),
         since_format=2,
+        later=LaterValues(7, _with_connect),
     ),
 }
 
@@ -203,6 +211,8 @@ def _of_database(name: str, database: Database, roles: Mapping[str, Role]) -> It
     if name == "postgres" and database != Database(schemas=database.schemas, extensions=database.extensions):
         yield f"{key}: the appliance depends on this database; declare only its schemas and extensions"
     yield from _needs(f"{key}.owner", database.owner, roles)
+    for role, entry in (database.connect or {}).items():
+        yield from _needs(f"{key}.connect", None if entry.absent else role, roles)
     for inner, schema in database.schemas.items():
         if inner.startswith("pg_") or inner == "information_schema":
             yield f"{key}.schemas.{inner}: is reserved by PostgreSQL; choose another name"

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from appliance.cluster import spelling
 from appliance.cluster.declared.values import FLAGS
 
-_NESTED = frozenset({"member_of", "schemas", "extensions"})
+_NESTED = frozenset({"member_of", "schemas", "extensions", "connect"})
 _SPELLINGS = {
     **dict.fromkeys((*FLAGS, "absent"), spelling.truth),
     "connection_limit": spelling.number,

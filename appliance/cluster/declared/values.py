@@ -69,6 +69,8 @@ class Database:
     locale: str | None = None
     schemas: Mapping[str, Schema] = field(default_factory=dict)
     extensions: Mapping[str, Extension] = field(default_factory=dict)
+    connect: Mapping[str, Membership] | None = None
+    """the roles that may connect besides the owner; None: a new database has none, and an existing one is unchanged"""
 
 
 ACTS_ONCE = "`absent: true` acts once, on the object that existed when it was set"

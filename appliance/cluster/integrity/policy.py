@@ -3,17 +3,14 @@
 from collections.abc import Mapping
 
 from appliance.cluster import config_parsers as read
-from appliance.cluster.backup.policy import SEVERAL_TIMES, Schedule, schedule
+from appliance.cluster.backup.policy import DEFAULT_SCHEDULES, SEVERAL_TIMES, Schedule, schedule
 from appliance.cluster.config_parsers import Setting
 from appliance.frozen import frozen
-
-WEEKLY = "wed 03:00"
-"""A bootstrap stores this schedule. An upgraded cluster has none."""
 
 
 @frozen
 class IntegrityPolicy:
-    verify: Schedule = Schedule()
+    verify: Schedule = schedule("", DEFAULT_SCHEDULES["integrity.verify"])
     repair: str = "manual"
     rate_bytes: int = 20 << 20
 

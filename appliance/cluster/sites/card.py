@@ -14,6 +14,8 @@ _COMPARED = (
     "max_worker_processes", "shared_preload_libraries", "track_commit_timestamp", "wal_level",
 )  # fmt: skip
 """A standby needs the primary's limits, and an application needs the same libraries and WAL in both sites."""
+HAS_HBA = "pg_hba"
+"""Among a card's parameters, it says that the site has rules. They may name addresses, so they stay there."""
 
 
 def site_card(state: ClusterState) -> SiteCard | None:
@@ -22,6 +24,9 @@ def site_card(state: ClusterState) -> SiteCard | None:
         return None
     policy, peer, terms = policy_in_force(state), peer_card(state), bound(state)
     stopped, given = follows(state) and not yields(state), policy.parameters_of(in_recovery=False)
+    compared = {name: given[name] for name in _COMPARED if name in given}
+    if policy.hba_of(in_recovery=False):
+        compared[HAS_HBA] = "set"
     return SiteCard(
         term=site.term,
         stopped=stopped,
@@ -35,7 +40,7 @@ def site_card(state: ClusterState) -> SiteCard | None:
         bound=terms,
         bound_round=peer.round if peer is not None and terms is not None else 0,
         ttl_s=policy.ttl_s,
-        parameters={name: given[name] for name in _COMPARED if name in given},
+        parameters=compared,
     )
 
 

@@ -3,14 +3,13 @@
 import re
 from collections.abc import Iterator, Mapping, Sequence
 
-from appliance.cluster.addresses import join_address, parse_address
+from appliance.cluster.addresses import is_loopback, join_address, parse_address
 from appliance.cluster.redaction import hidden_parameter
 from appliance.features.adopt.rules.survey import SETTING
 from appliance.features.adopt.server import Server
 from appliance.ha.model.checks import Check
 from appliance.postgres.config.settings import CONTROLLED, DEFAULTS, check_parameter
 from appliance.postgres.util.errors import SettingsError
-from appliance.status.notices import is_loopback
 
 _TUNED = frozenset({"wal_keep_size", "wal_receiver_timeout", "wal_retrieve_retry_interval"})
 """Failover and rewinds need the appliance's defaults, so PostgreSQL's are not carried over."""

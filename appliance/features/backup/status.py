@@ -122,10 +122,6 @@ def _catalog_findings(present: CurrentStatus) -> Iterator[Finding]:
 def backup_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
     view, now_s = backup_view(present), present.published.wall_time
     if view is None:
-        if present.state.initialised:
-            own = "; the cluster has its own archive_command" if present.policy.archives else ""
-            remedy = "add the section `backup` to node.yml, and run `appliance config set backup.enabled=true`"
-            yield "backup.enabled", present.policy.archives, f"backups are not enabled{own}", remedy
         return
     yield from _version_checks(present)
     yield from _repository_checks(view, now_s)

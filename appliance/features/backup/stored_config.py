@@ -22,12 +22,12 @@ def encode(document: Mapping[str, object], *, with_secrets: bool) -> str:
 def restored(note: str, patch: Mapping[str, object]) -> tuple[dict[str, object], list[str]]:
     """Return the patched configuration, and the keys that lack their secret values. Raises ValueError."""
     if not note:
-        raise ValueError("has no cluster configuration; omit --with-config, and use bootstrap.config")
+        raise ValueError("has no cluster configuration; set pg_hba in bootstrap.config, and pass --without-config")
     try:
         stored = json.loads(zlib.decompressobj().decompress(base64.b64decode(note), _LIMIT_BYTES))
         document = {key: value for key, value in stored.items() if key not in _OF_LINKS}
     except (ValueError, zlib.error, AttributeError):
-        raise ValueError("has an unreadable cluster configuration; omit --with-config, or name a --backup") from None
+        raise ValueError("has an unreadable cluster configuration; name a --backup, or pass --without-config") from None
     omitted: list[str] = []
     document = _without_hidden(merged(document, patch), "", omitted)
     if rules := [key for key in omitted if "pg_hba" in key]:  # the default rules might admit more clients

@@ -10,12 +10,15 @@ from pathlib import Path
 
 from appliance.postgres.config.modules import (
     COMMIT_WAIT,
+    PACKAGED,
     SESSIONS,
     UNLOADABLE_PATH,
     build_record,
     check_works,
+    find_module,
     fingerprint,
     module_path,
+    why_unusable,
 )
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
@@ -36,15 +39,13 @@ def build(
 ) -> tuple[Path, bool]:
     """Return the module, and whether it had to be built. Raises PostgresError or OSError."""
     module = module_path(name, binaries.major, directory)
-    source = hashlib.sha256(b"".join(file.read_bytes() for file in SOURCES[name])).hexdigest()
+    source = source_digest(name)
     with suppress(OSError):
         if build_record(module) == [source, fingerprint(binaries, module)]:
             return module, False
     if UNLOADABLE_PATH.search(str(module)):
         raise PostgresError(f"{module.parent}: the module's path cannot contain a space, a colon or a dollar sign")
-    compiler = shlex.split(os.environ.get("CC", "")) or [shutil.which("cc") or "gcc"]
-    if shutil.which(compiler[0]) is None:
-        raise PostgresError(f"the C compiler {compiler[0]} is missing; install gcc and libc6-dev (on EL, glibc-devel)")
+    compiler = _compiler()
     if not module.parent.exists():
         module.parent.mkdir(parents=True, exist_ok=True)
         module.parent.chmod(0o755)
@@ -52,11 +53,7 @@ def build(
         work = Path(scratch)
         new = work / module.name
         work.chmod(0o755)
-        include = ("-isystem", str(_headers(binaries, headers, work if download else None)), "-idirafter", scratch)
-        (work / "xlocale.h").touch()  # glibc 2.26 has removed it, but a PostgreSQL built on an older one includes it
-        files = [str(file) for file in SOURCES[name] if file.suffix == ".c"]
-        run([*compiler, *_FLAGS, *include, "-o", str(new), *files, *_OWN_FLAGS[name]], limit_s=_LIMIT_S)
-        new.chmod(0o755)
+        _compile(compiler, name, _headers(binaries, headers, work if download else None), new)
         check_works(binaries, new)
         record = new.with_suffix(".tested")
         record.write_text(f"{source}\n{fingerprint(binaries, new)}\n")
@@ -66,6 +63,47 @@ def build(
                 os.fsync(written.fileno())
             file.replace(module.with_name(file.name))  # a running server keeps the old file
     return module, True
+
+
+def source_digest(name: str) -> str:
+    return hashlib.sha256(b"".join(file.read_bytes() for file in SOURCES[name])).hexdigest()
+
+
+def is_packaged(name: str, binaries: Binaries) -> bool:
+    """Return whether PostgreSQL would load a working module of this release that came with the package."""
+    module = find_module(name, binaries.major)
+    if module != module_path(name, binaries.major, PACKAGED) or module is None:
+        return False
+    return build_record(module)[:1] == [source_digest(name)] and not why_unusable(name, binaries)
+
+
+def build_for_package(major: int, directory: Path) -> None:
+    """Build both modules from headers alone. Each node runs their trial on its own PostgreSQL. Raises PostgresError."""
+    with tempfile.TemporaryDirectory() as scratch:
+        installed = Path(f"/usr/include/postgresql/{major}/server")
+        headers = installed if (installed / "postgres.h").exists() else _downloaded_headers(major, Path(scratch))
+        for name in SOURCES:
+            new = module_path(name, major, Path(scratch))
+            _compile(_compiler(), name, headers, new)
+            module = Path(shutil.copy(new, directory))
+            module.with_suffix(".tested").write_text(f"{source_digest(name)}\n")
+
+
+def _compiler() -> list[str]:
+    compiler = shlex.split(os.environ.get("CC", "")) or [shutil.which("cc") or "gcc"]
+    if shutil.which(compiler[0]) is None:
+        raise PostgresError(f"the C compiler {compiler[0]} is missing; install gcc and libc6-dev (on EL, glibc-devel)")
+    return compiler
+
+
+def _compile(compiler: list[str], name: str, headers: Path, module: Path) -> None:
+    """`module` is in a scratch directory."""
+    # glibc 2.26 has removed this file, but a PostgreSQL built on an older one includes it.
+    (module.parent / "xlocale.h").touch()
+    include = ("-isystem", str(headers), "-idirafter", str(module.parent))
+    files = [str(file) for file in SOURCES[name] if file.suffix == ".c"]
+    run([*compiler, *_FLAGS, *include, "-o", str(module), *files, *_OWN_FLAGS[name]], limit_s=_LIMIT_S)
+    module.chmod(0o755)
 
 
 def _headers(binaries: Binaries, given: Path | None, download_to: Path | None) -> Path:
@@ -79,6 +117,11 @@ def _headers(binaries: Binaries, given: Path | None, download_to: Path | None) -
             f"the server headers of PostgreSQL {binaries.major} are missing{f' in {found}' if found else ''}; install"
             f" {package} (on EL, postgresql{binaries.major}-devel), or pass --download-headers on Debian and Ubuntu"
         )
+    return _downloaded_headers(binaries.major, download_to)
+
+
+def _downloaded_headers(major: int, download_to: Path) -> Path:
+    package = f"postgresql-server-dev-{major}"
     try:
         _download(package, download_to)
     except PostgresError as error:
@@ -86,7 +129,7 @@ def _headers(binaries: Binaries, given: Path | None, download_to: Path | None) -
             f"cannot download {package}; install it, or run `apt-get update`", None, error.lines
         ) from None
     run(["dpkg-deb", "-x", *map(str, download_to.glob("*.deb")), str(download_to)], limit_s=_LIMIT_S)
-    return download_to / f"usr/include/postgresql/{binaries.major}/server"
+    return download_to / f"usr/include/postgresql/{major}/server"
 
 
 def _download(package: str, directory: Path) -> None:

@@ -1,5 +1,6 @@
 """`appliance commit-wait build`."""
 
+import os
 import sys
 from contextlib import suppress
 from pathlib import Path
@@ -30,15 +31,22 @@ def build(
     """Build and install the commit wait and session modules.
 
     Run this as root on each data node. PostgreSQL loads them at its next start, unless `commit_wait` or
-    `pooled_sessions` is off. If only the session module fails, the command warns and succeeds.
+    `pooled_sessions` is off. Another user installs them in the Python environment of this command.
     """
     from appliance.features.commit_wait.build import build as build_module
-    from appliance.postgres.config.modules import COMMIT_WAIT, SESSIONS
+    from appliance.features.commit_wait.build import is_packaged
+    from appliance.postgres.config.modules import PACKAGED, TITLES, VARIABLE
     from appliance.postgres.util.binaries import MAJORS, Binaries, find, find_major
     from appliance.postgres.util.errors import PostgresError
 
+    has_no_rights = os.geteuid() != 0 and VARIABLE not in os.environ
+    destination = PACKAGED if out is None and has_no_rights else out
+
     def provide(name: str, binaries: Binaries) -> None:
-        module, built = build_module(name, binaries, out, headers=headers, download=download_headers)
+        if out is None and is_packaged(name, binaries):
+            say(sys.stdout, f"PostgreSQL {binaries.version}: the {TITLES[name]} in {PACKAGED} is up to date")
+            return
+        module, built = build_module(name, binaries, destination, headers=headers, download=download_headers)
         say(sys.stdout, f"PostgreSQL {binaries.version}: {module} is {'built' if built else 'up to date'}")
 
     directories, problems = list[Path | None](), []
@@ -46,16 +54,11 @@ def build(
         with suppress(PostgresError):
             directories.append(find_major(major, None, {}).directory)
     for directory in directories or [bin_dir and bin_dir.absolute()]:
-        try:
-            binaries = find(directory)
-            provide(COMMIT_WAIT, binaries)
-        except (OSError, ValueError, PostgresError) as error:
-            problems.append(f"{error}{'; run this as root, or pass --out' * isinstance(error, PermissionError)}")
-            continue
-        try:
-            provide(SESSIONS, binaries)
-        except (OSError, PostgresError) as error:
-            say(sys.stderr, f"appliance: warning: cannot build the session module for {binaries.version}: {error}")
+        for name in TITLES:
+            try:
+                provide(name, find(directory))
+            except (OSError, ValueError, PostgresError) as error:
+                problems.append(f"{error}{'; run this as root, or pass --out' * isinstance(error, PermissionError)}")
     if problems:
-        raise CommandError(Code.FAILED, "cannot build the commit wait module", list(dict.fromkeys(problems)))
+        raise CommandError(Code.FAILED, "cannot build the modules", list(dict.fromkeys(problems)))
     return Code.DONE

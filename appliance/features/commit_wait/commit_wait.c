@@ -24,6 +24,9 @@
 PG_MODULE_MAGIC;
 PGDLLEXPORT void _PG_init(void);
 
+/* The node reads this text from the file, and prefers the later of two installed builds. */
+#define REVISION "Commit wait module revision 2."
+
 #if PG_VERSION_NUM >= 190000
 #define LOG_LEVEL log_min_messages[MyBackendType]
 #else
@@ -119,7 +122,7 @@ void
 _PG_init(void)
 {
 	DefineCustomBoolVariable("appliance.interruptible_commit",
-							 "Lets a cancel end this superuser connection's wait for a synchronous standby.", NULL,
+							 "Lets a cancel end this superuser connection's wait for a synchronous standby.", REVISION,
 							 &interruptible, false, PGC_SU_BACKEND, 0, check_interruptible, NULL, NULL);
 	next_log_hook = emit_log_hook;
 	emit_log_hook = on_message;

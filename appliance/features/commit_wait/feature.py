@@ -6,6 +6,5 @@ FEATURE = Feature(
     "commit_wait",
     commands={"commit-wait": ".commands:app"},
     notices=(".status:notices",),
-    checks=(".status:checks",),
     metrics=(".status:metrics",),
 )

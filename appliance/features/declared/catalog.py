@@ -4,8 +4,9 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
 from appliance.cluster.declared.values import FLAGS, Database, Extension, ObjectPath, Role, Schema
+from appliance.features.declared.access import Access
 from appliance.features.declared.locales import Locale
-from appliance.features.declared.rules import Grant, Grants
+from appliance.features.declared.rules import UNFINISHED, Grant, Grants
 from appliance.postgres.client.conninfo import HEALTH_CHECK
 from appliance.postgres.client.primary_session import PrimarySession
 from appliance.postgres.client.search_path import use_trusted_path
@@ -29,6 +30,11 @@ SELECT datname, pg_get_userbyid(datdba), datconnlimit, pg_encoding_to_char(encod
 FROM pg_database AS d, to_json(d) AS j
 """
 """Both queries read through JSON the columns that only some versions have."""
+_ACCESS = """
+SELECT datname, pg_get_userbyid(datdba), NOT datallowconn AND datconnlimit = $1, coalesce(rolname, 'public')
+FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba))) LEFT JOIN pg_authid ON pg_authid.oid = grantee
+WHERE privilege_type = 'CONNECT'
+"""
 _EXTENSIONS = "SELECT extname, nspname, extversion FROM pg_extension JOIN pg_namespace AS n ON n.oid = extnamespace"
 _EARLIER = """
 SELECT pid FROM pg_stat_activity
@@ -116,6 +122,14 @@ def databases(session: PrimarySession) -> dict[str, tuple[Database, Locale]]:
         name: (Database(False, owner, int(limit), encoding), Locale(*locale))
         for name, owner, limit, encoding, *locale in session.ask(_DATABASES)
     }
+
+
+def access(session: PrimarySession) -> dict[str, Access]:
+    found: dict[str, Access] = {}
+    for name, owner, is_unfinished, role in session.ask(_ACCESS, str(UNFINISHED)):
+        earlier = found[name].grantees if name in found else frozenset()
+        found[name] = Access(earlier | {role}, owner, is_unfinished == "t")
+    return found
 
 
 def databases_in_use(session: PrimarySession) -> list[str]:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from appliance.cluster.config import Policy
 from appliance.cluster.declared.policy import absent_paths
 from appliance.cluster.declared.values import GENERATED, NO_PASSWORD, Database, Drop, ObjectPath
-from appliance.features.declared import catalog, rules
+from appliance.features.declared import access, catalog, rules
 from appliance.features.declared.rules import Step
 from appliance.postgres.client.long_statement import ask_long
 from appliance.postgres.client.primary_session import PrimarySession, reason
@@ -56,6 +56,7 @@ class Round:
     """the roles whose stored password the caller has to forget"""
     awaits_passwords: bool = False
     preloaded: str | None = None
+    open_to_all: tuple[str, ...] = ()
 
     def run(self, own_database: str) -> None:
         """Raises OutdatedError. Citus sends a change of a role to the workers only from one of its databases."""
@@ -120,6 +121,8 @@ class Round:
         if any(role.default_role for role in roles.values()):
             self._settle(session, lambda: rules.default_role_steps(roles, _default_roles(session)))
         self._settle(session, lambda: rules.database_steps(databases, catalog.databases(session)))
+        self._settle(session, lambda: access.access_steps(databases, catalog.access(session), roles))
+        self.open_to_all = access.open_to_all(databases, catalog.access(session))
         self._identify(session)
         for name, (found, _) in sorted(catalog.databases(session).items()):
             if name in databases and (databases[name].schemas or databases[name].extensions):

@@ -22,6 +22,8 @@ from appliance.frozen import frozen
 
 _INVALID = -2
 """The connection limit of a database after an interrupted DROP DATABASE."""
+UNFINISHED = 2**31 - 1
+"""The connection limit that marks a new, closed database until its privileges are set, also across a failover."""
 
 
 @frozen
@@ -183,7 +185,7 @@ def database_steps(wanted: Mapping[str, Database], found: Mapping[str, tuple[Dat
             options = "".join(f" {word} {_literal(value)}" for word, value in fixed.items() if value)
             options += " TEMPLATE template0" if options else ""
             options += f" OWNER {quoted(database.owner)}" if database.owner else ""
-            sql = f"CREATE DATABASE {quoted(name)}{options}"
+            sql = f"CREATE DATABASE {quoted(name)}{options} ALLOW_CONNECTIONS false CONNECTION LIMIT {UNFINISHED}"
             yield Step(f"databases.{name}", "create the database", sql, creates_database=name)
 
 
@@ -194,7 +196,7 @@ def _altered(name: str, wanted: Database, found: Database, locale: Locale) -> It
         return
     if wanted.owner and wanted.owner != found.owner:
         yield Step(f"{key}.owner", "change the owner", f"{alter} OWNER TO {quoted(wanted.owner)}")
-    if wanted.connection_limit not in {None, found.connection_limit}:
+    if wanted.connection_limit not in {None, found.connection_limit} and found.connection_limit != UNFINISHED:
         yield Step(f"{key}.connection_limit", "set the limit", f"{alter} CONNECTION LIMIT {wanted.connection_limit}")
     if wanted.encoding and folded(wanted.encoding) != folded(found.encoding or ""):
         yield Step(f"{key}.encoding", "change the encoding", obstacle=f"the database was created with {found.encoding}")

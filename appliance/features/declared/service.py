@@ -166,8 +166,9 @@ class DeclaredService(Service):
             if self._report is None or failure not in self._report.failures:
                 self._events.emit("declared.failed", "warning", setting=failure.key, error=failure.error)
         kept = tuple(sorted(work.kept))[:_FAILURES_REPORTED]
+        open_to_all = work.open_to_all[:_FAILURES_REPORTED]
         self._report = DeclaredReport(
-            inputs.epoch, inputs.config_version, len(work.failures), failures, kept, work.preloaded
+            inputs.epoch, inputs.config_version, len(work.failures), failures, kept, work.preloaded, open_to_all
         )
         self._read_s = boottime_s()
 

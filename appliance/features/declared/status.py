@@ -70,6 +70,11 @@ def declared_notices(present: CurrentStatus) -> Iterator[Finding]:
 
 
 def declared_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
-    """Repeat the warning of `config`, which roles from the bootstrap or the HTTP API do not get."""
+    """The first check repeats the warning of `config`, which roles from the bootstrap or the HTTP API do not get."""
     for warning in secret_access.warnings(present.policy.roles):
         yield "declared.secret_access", False, warning, secret_access.REMEDY
+    report = present.published.report.declared
+    if report is not None and report.open_to_all:
+        detail = f"every role can connect to the database {', '.join(report.open_to_all)}"
+        remedy = "list the roles that may in databases.NAME.connect, or set that to [public]"
+        yield "declared.open_database", False, detail, remedy

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
 from appliance.features.declaration import Feature
@@ -9,11 +10,18 @@ from appliance.features.declaration import Feature
 if TYPE_CHECKING:
     from appliance.status.snapshot import NodeSnapshot
 
+_SCHEDULED_BY_DEFAULT_SINCE = 7
+"""The state format. Until then an upgrade is in progress, which a scan of all pages would only slow down."""
+
 
 def scheduled_s(shown: NodeSnapshot) -> float | None:
     """Return the last scheduled time. One that passed before the configuration last changed is not made up for."""
     from appliance.cluster import events  # the command line reads this file, and must start quickly
 
+    section = shown.state.config.document.get("integrity")
+    is_set = isinstance(section, Mapping) and "verify" in section
+    if not is_set and shown.state.format < _SCHEDULED_BY_DEFAULT_SINCE:
+        return None
     due_s, at = shown.policy.integrity.verify.last_s(shown.wall_time), shown.state.config.at
     return due_s if due_s and (not at or due_s > events.parse_unix_s(at)) else None
 

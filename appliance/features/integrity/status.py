@@ -3,7 +3,6 @@
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from appliance.cluster.integrity.policy import WEEKLY
 from appliance.cluster.integrity.values import NAME_A_SOURCE
 from appliance.features.integrity.text import dispute_in_words, spread_in_words
 from appliance.status.current import CurrentStatus
@@ -50,7 +49,7 @@ def integrity_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, s
         return
     scheduled = bool(present.policy.integrity.verify.offsets_s)
     detail = f"pages are {'' if scheduled else 'not '}verified on a schedule"
-    yield "integrity.verify", scheduled, detail, f"run `appliance config set integrity.verify='{WEEKLY}'`"
+    yield "integrity.verify", scheduled, detail, "run `appliance config set integrity.verify=null`"
     if without := [
         name for name, seen in sorted(present.heard().items()) if (h := seen.report.health) and h.no_checksums
     ]:

@@ -7,7 +7,6 @@ from typing import Protocol
 from appliance.cluster import router_tokens
 from appliance.cluster.access.keys import keys_of_former_hosts
 from appliance.cluster.apply import apply
-from appliance.cluster.commands import RequireSessionModule
 from appliance.cluster.joint.values import SINCE_FORMAT as JOINT_SINCE_FORMAT
 from appliance.cluster.links.card import card_of
 from appliance.cluster.links.commands import UseInvitation
@@ -28,7 +27,6 @@ from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check
 from appliance.ha.model.link_messages import JOINT, Answer, Watch
 from appliance.ha.model.requests import Request
-from appliance.ha.model.session_protection import inherits_requirement
 from appliance.ha.model.waiting import ProgressClock
 from appliance.node.features.service import Job, LinkConnection, Node, Runtime, Service
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, PROPOSE_LIMIT_S
@@ -131,8 +129,6 @@ class LinkService(Service):
                 self._joints.join(link, answer.joint)
             if link.kind is LinkKind.SITE and router_tokens.missing(self._cluster.view().state, answer.router_tokens):
                 self.runtime.run_once(Job("router tokens", partial(self._merge, link, answer), _WATCH_LIMIT_S))
-            if answer.requires_session_module and inherits_requirement(self._cluster.view().state):
-                self.runtime.run_once(Job("session module", self._require_session_module, _WATCH_LIMIT_S))
 
         assert link.card is not None
         return Watcher(link.id, link.card, own, question, on_answer)
@@ -144,10 +140,6 @@ class LinkService(Service):
                 terms = answer.router_token_terms.get(each.id)
                 command = router_tokens.command_for(state, each, terms, Order(link.peer, "", wall_time()))
                 self._cluster.propose(command, PROPOSE_LIMIT_S)
-
-    def _require_session_module(self, _: object) -> None:
-        if self._cluster.view().is_leader:
-            self._cluster.propose(RequireSessionModule(required=True), PROPOSE_LIMIT_S)
 
     def _log(self, problem: str) -> None:
         self.node.audit(AuditRecord("link peer or router", problem[:200], "denied", identified=False))
@@ -183,7 +175,6 @@ class LinkService(Service):
                 answer,
                 router_tokens=view.state.router_tokens,
                 router_token_terms=view.state.router_token_terms,
-                requires_session_module=view.state.requires_session_module,
             )
         standing = view.state.joint.standing if view.state.joint and link.id in view.state.joint.links else None
         working = bool(self._progress.progressing(boottime_s()) - {link.id})

@@ -49,6 +49,8 @@ def list_routers(output: Format) -> int:
     for router in found["routers"]:
         if output is Format.TABLE and router.get("unprotected") and router["state"] not in {"starting", "lost"}:
             say(sys.stderr, f"appliance: pooled clients of {router['name']} share settings: {router['unprotected']}")
+        if output is Format.TABLE and router.get("not_pooled") and router["state"] != "lost":
+            say(sys.stderr, f"appliance: each client of {router['name']} needs a connection: {router['not_pooled']}")
     return Code.DONE
 
 

@@ -85,7 +85,7 @@ class View:
     sessions: Sessions | None = Sessions()
     """what its own PostgreSQL offers; None: not known yet"""
     lacks_module: bool = False
-    """it lacks a required module, although `sessions` claims one for the routers of 0.5.0"""
+    """set only by a member of 0.6.0: it lacks the module, although `sessions` claims one"""
     schema_changes: int | None = None
     """changes when its own PostgreSQL has applied a migration that outdates prepared statements"""
     migrations: Mapping[str, int] | None = None
@@ -161,6 +161,8 @@ class Status:
     pinned: int | None = None
     pgbouncer_update: str = "unknown"
     """a value of `pgbouncer_updates.Update`"""
+    not_pooled: str = ""
+    """why its pooled ports give each client its own server connection"""
 
 
 @frozen
@@ -192,6 +194,8 @@ class RouterView:
     """its clients that have been pinned for a few seconds; null if the router or the member is older than 0.6.0"""
     pgbouncer_update: str = "unknown"
     """restart: its program file was replaced; offered: apt has an update; none: apt has none; or unknown"""
+    not_pooled: str = ""
+    """why its pooled ports give each client its own server connection; empty if they pool by transaction"""
 
 
 _KINDS: Mapping[str, type] = {kind.__name__: kind for kind in (Directory, View, Grant, Pinned, Refusal, Hello, Status)}

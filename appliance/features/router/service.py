@@ -32,16 +32,14 @@ from appliance.features.router.messages import (
 from appliance.features.router.migrations import Migrations
 from appliance.features.router.rules.routing import ENDPOINTS
 from appliance.features.router.rules.shares import floor_of
-from appliance.features.router.view import primary_refuses_pooled, sites_of, view_of
+from appliance.features.router.view import sites_of, view_of
 from appliance.frozen import replace
 from appliance.ha.model.reports import Report, RoutersSeen
 from appliance.node.features.majority_clock import MajorityClock
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
 from appliance.node.routing.control import PAUSE_TAKES_S
 from appliance.node.routing.drain import close_backends
-from appliance.node.routing.logins import read_needs_check_interval, read_settings_digest, read_verifiers
-from appliance.node.routing.pgbouncer_version import parse_version
-from appliance.node.routing.sessions import CARRIES_SINCE
+from appliance.node.routing.logins import read_settings_digest, read_verifiers
 from appliance.node.routing.targets import drain_timeout_s, planned_stop, stop_reason
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.postgres.client.monitor import Monitor
@@ -55,7 +53,6 @@ _ROLES_S = 2.0
 _GRANT_S = 0.1
 _EXPIRY_S = 5.0
 _INVITE = "run `appliance router invite --user ROLE`"
-_ALL_CLOSED = "clients wait on all its ports, because PostgreSQL lacks the session module; upgrade the router"
 _RECONNECT_S = 1.0
 """Routers connect to a new node process within this time."""
 _BUDGET = """
@@ -85,7 +82,6 @@ class RouterService(Service):
         self._server_ca = self._read_server_ca()
         self._budget = Budget()
         self._migrations = Migrations()
-        self._needs_check_interval = False
         self._pinned: Mapping[str, Pinned] = {}
         """by token; empty until PostgreSQL has answered"""
         self._clock = MajorityClock()
@@ -141,9 +137,7 @@ class RouterService(Service):
     def answer(self, _peer: str, question: AskRouters) -> bytes:
         if question.invitation:
             return encode(self._directory(self.node.cluster.view().state, None))
-        snapshot = self.runtime.snapshot
-        is_closed = snapshot is not None and primary_refuses_pooled(CurrentStatus.at(snapshot, boottime_s()))
-        described = (_describe(peer, lacks_module=is_closed) for peer in self._hub.peers.values())
+        described = map(_describe, self._hub.peers.values())
         return json.dumps([to_json(each) for each in described]).encode()
 
     def accept(self, plain: socket.socket) -> None:
@@ -189,7 +183,6 @@ class RouterService(Service):
             self._settings, self._verifiers = read_settings_digest(self._monitor), verifiers
             self._count_sessions()
             self._read_pinned()
-            self._needs_check_interval = read_needs_check_interval(self._monitor)
         return _ROLES_S / 2 if self._summary.lost else _ROLES_S
 
     def _read_pinned(self) -> None:
@@ -260,8 +253,6 @@ class RouterService(Service):
             own = view_of(present, drain, self._share, own)
             if (module := self._migrations.applied(present)) is not None:
                 own = replace(own, schema_changes=module.schema_changes, migrations=module.changes_by_database)
-            if own.sessions is not None and self._needs_check_interval:
-                own = replace(own, sessions=replace(own.sessions, needs_check_interval=True))
             view, directories = encode(own), self._encoded_directories(present.state)
             for peer in peers:
                 directory = directories.get(peer.hello.token, b"")
@@ -314,7 +305,7 @@ class RouterService(Service):
             waiting=sum(_count(status.waiting) for status in connected),
             over_budget=0 < self._budget.total < roles * sum(map(floor_of, ENDPOINTS)),
             unprotected=sum(bool(status.unprotected) for status in connected if status.state != "starting"),
-            protected=sum(map(_protects, connected)),
+            not_pooled=sum(bool(status.not_pooled) for status in connected),
         )
 
     def _encoded_directories(self, state: ClusterState) -> Mapping[str, bytes]:
@@ -352,25 +343,11 @@ def _valid(state: ClusterState) -> dict[str, RouterToken]:
     return {token.id: token for token in state.router_tokens if not token.revoked}
 
 
-def _protects(status: messages.Status) -> bool:
-    """A router names its version before it has checked anything else.
-
-    It counts before its first pooled client. Otherwise a failover could overtake the report of that client.
-    """
-    can_carry = parse_version(f"PgBouncer {status.pgbouncer[:20]}") >= CARRIES_SINCE
-    return can_carry and status.state == "routing" and not status.unprotected
-
-
 def _count(number: int) -> int:
     return min(max(0, number), 10**6)
 
 
-def _checks_session_port(status: messages.Status) -> bool:
-    """Return whether the router requires the module on all ports. Only 0.5.0 protects clients and names no sslmode."""
-    return status.state in {"routing", "holding"} and not status.unprotected and not status.client_sslmode
-
-
-def _describe(peer: Peer, *, lacks_module: bool) -> RouterView:
+def _describe(peer: Peer) -> RouterView:
     """A router is not trusted, so limit what it has sent."""
 
     def text(sent: str, length: int = 80) -> str:
@@ -387,9 +364,10 @@ def _describe(peer: Peer, *, lacks_module: bool) -> RouterView:
         waiting=_count(status.waiting),
         version=text(status.version),
         pgbouncer=text(status.pgbouncer),
-        problem=_ALL_CLOSED if lacks_module and _checks_session_port(status) else text(status.problem, 300),
+        problem=text(status.problem, 300),
         unprotected=text(status.unprotected, 300),
         client_sslmode=text(status.client_sslmode),
         pinned=None if status.pinned is None else _count(status.pinned),
         pgbouncer_update=text(status.pgbouncer_update),
+        not_pooled=text(status.not_pooled, 300),
     )

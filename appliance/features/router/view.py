@@ -9,7 +9,6 @@ from appliance.cluster.upgrade.values import OPEN_LIMIT_S
 from appliance.cluster.values import LeaseStatus
 from appliance.cluster.zones.members import zone_of
 from appliance.features.router.messages import Place, Site, View
-from appliance.frozen import replace
 from appliance.node.routing import targets
 from appliance.status.current import CurrentStatus
 
@@ -31,9 +30,6 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
     primary = present.report(state.primary or "")
     upgrade = state.upgrade if state.upgrade and (state.frozen or state.catches_up or state.upgrade.gated) else None
     module = present.published.report.session_module
-    offered = targets.sessions_offered(present, module)
-    # A router of 0.5.0 would serve its clients unprotected. Told of a module, it admits no connection without one.
-    pretended = replace(offered, has_module=offered.has_module or offered.required)
     return View(
         current=present.writable or present.in_contact() or is_fenced or _follows_without_quorum(present),
         term=state.site.term.number if state.site is not None else 0,
@@ -42,7 +38,7 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
         elected=elected,
         primary="" if drain and elected else _primary(present),
         refuses_writes=primary is not None and primary.report.refuses_writes,
-        stale_s=None if drain or offered.refuses_pooled else _stale_s(present, before.stale_s),
+        stale_s=None if drain or _would_end_pooling(present) else _stale_s(present, before.stale_s),
         hung=present.published.report.silent_s > _HUNG_S,
         drain=drain,
         progresses=targets.primary_progresses(present),
@@ -51,15 +47,17 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
         connections=connections,
         grants=True,
         drain_timeout_s=present.policy.drain_timeout_s,
-        sessions=None if module is None and not offered.required else pretended,
-        lacks_module=offered.refuses_pooled,
+        sessions=None if module is None else targets.sessions_offered(present, module),
     )
 
 
-def primary_refuses_pooled(present: CurrentStatus) -> bool:
-    seen = present.heard().get(present.state.primary or "")
-    module = None if seen is None else seen.report.session_module
-    return module is not None and targets.sessions_offered(present, module).refuses_pooled
+def _would_end_pooling(present: CurrentStatus) -> bool:
+    """Return whether reads are better served by the primary, because only that has the session module."""
+    own = present.published.report.session_module
+    primary = present.report(present.state.primary or "")
+    theirs = None if primary is None else primary.report.session_module
+    is_wanted = present.policy.pooled_sessions != "off"
+    return is_wanted and own is not None and not own.pins and theirs is not None and theirs.pins
 
 
 def _epoch(present: CurrentStatus) -> int:

@@ -12,7 +12,6 @@ FEATURE = Feature(
     ),
     findings=(".status:findings",),
     notices=(".status:notices", ".clients:notices"),
-    checks=(".status:checks",),
     views={"pooled_sessions": ".status:view"},
     metrics=(".status:metrics", ".clients:metrics"),
     status_lines=(("Pooled", "pooled_sessions", ".text:status_lines"),),

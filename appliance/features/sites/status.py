@@ -3,10 +3,10 @@
 from collections.abc import Iterator, Mapping
 from typing import Literal
 
-from appliance.cluster.addresses import parse_address
+from appliance.cluster.addresses import is_loopback, parse_address
 from appliance.cluster.links.values import Addresses, LinkKind
 from appliance.cluster.sites import settings
-from appliance.cluster.sites.card import site_card
+from appliance.cluster.sites.card import HAS_HBA, site_card
 from appliance.cluster.sites.roles import bound, follows, link_of, peer_card, yields
 from appliance.cluster.zones.members import zone_of
 from appliance.ha.agent.sites import heard_card, is_up, unconfirmed
@@ -16,7 +16,6 @@ from appliance.ha.leader.sites.takeover import not_agreed, unable
 from appliance.ha.model.links import Progress
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import FailoverView, SiteView
-from appliance.status.notices import is_loopback
 from appliance.status.snapshot import Finding
 
 
@@ -88,7 +87,7 @@ def _differences(present: CurrentStatus) -> Mapping[str, tuple[str, ...]]:
         return {}
     pairs = {
         name: (own.parameters.get(name, ""), theirs.parameters.get(name, ""))
-        for name in sorted({*own.parameters, *theirs.parameters})
+        for name in sorted({*own.parameters, *theirs.parameters} - {HAS_HBA})
     }
     return {name: pair for name, pair in pairs.items() if pair[0] != pair[1]}
 

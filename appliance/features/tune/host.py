@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from appliance.cluster.addresses import split_address
+from appliance.cluster.addresses import is_loopback, split_address
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.config.instances import installed
@@ -19,7 +19,6 @@ from appliance.postgres.util.cgroups import (
     physical_memory_bytes,
     quota_cores,
 )
-from appliance.status.notices import is_loopback
 
 
 def measure(config: NodeConfig, state: ClusterState, root: Path = Path("/")) -> Host:

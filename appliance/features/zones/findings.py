@@ -36,8 +36,9 @@ def zone_findings(present: CurrentStatus) -> Iterator[Finding]:
     remote = {m.name: m for m in state.members.values() if home and zone_of(m) not in {"", home}}
     standbys = [m for m in remote.values() if m.role is not NodeRole.WITNESS and confirms(m)]
     on_purpose = standbys and all(member.maintenance is not None for member in standbys)
-    if len(wanted.members - remote.keys()) >= wanted.k and not on_purpose:
-        message = f"commits on {state.primary} do not wait for another zone, although prefer_remote is set"
+    is_possible = standbys or "synchronous_cross_site" in state.config.document  # the default needs a second zone
+    if len(wanted.members - remote.keys()) >= wanted.k and is_possible and not on_purpose:
+        message = f"commits on {state.primary} do not wait for another zone, despite prefer_remote"
         hint = "check that the primary has the tag zone, and that a standby in another zone is streaming"
         yield Finding("zone.commits_local", "degraded", "", message, hint)
 

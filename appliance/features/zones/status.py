@@ -5,15 +5,18 @@ from collections.abc import Iterator, Mapping
 from appliance.cluster.durability import SPLITS
 from appliance.cluster.elections import excluded
 from appliance.cluster.refusal import Refusal
-from appliance.cluster.synchronous import confirms
+from appliance.cluster.synchronous import blocks_without_standby, confirms
 from appliance.cluster.values import Position
 from appliance.cluster.zones.members import members_in, zone_of
 from appliance.cluster.zones.steps import failover_refused
+from appliance.ha.election.candidates import successor
 from appliance.ha.model.reports import ReportSeen
 from appliance.status import commits, durability
 from appliance.status.current import CurrentStatus
 from appliance.status.fault_tolerance import able_standbys, slow_voters, takes_over, votes
 from appliance.status.feature_views import Outcome, ZoneView
+
+_BLOCKS = "commits block, because synchronous_mode_strict is on and no standby would be left"
 
 
 def zone_views(present: CurrentStatus) -> Iterator[ZoneView]:
@@ -39,8 +42,8 @@ def _if_lost(present: CurrentStatus, inside: frozenset[str]) -> tuple[Outcome, s
     if state.primary in inside:
         return _without_primary(present, left)
     can_confirm = commits.connected(present) - inside or any(confirms(state.members[name]) for name in left)
-    if present.policy.synchronous_mode_strict and not can_confirm:
-        return "manual", "commits block, because synchronous_mode_strict is on and no standby would be left"
+    if blocks_without_standby(state, present.policy) and not can_confirm:
+        return "manual", _BLOCKS
     return "lossless", "the primary continues"
 
 
@@ -56,8 +59,11 @@ def _without_primary(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> 
     positions = [Position(s.report.timeline, s.report.lsn) for n, s in left.items() if excluded(state, n) is None]
     if not positions:
         return "manual", "no standby in another zone can be elected"
-    if present.policy.synchronous_mode_strict and sum(confirms(state.members[name]) for name in left) < 2:
-        return "manual", "commits block, because synchronous_mode_strict is on and no standby would be left"
+    # After an accepted loss, the primary continues alone unless the operator has set strict mode.
+    is_lossless = successor(state, left, present.policy) is not None
+    blocks = blocks_without_standby(state, present.policy) if is_lossless else present.policy.synchronous_mode_strict
+    if blocks and sum(confirms(state.members[name]) for name in left) < 2:
+        return "manual", _BLOCKS
     accepts = present.policy.zone_failover
     if accepts is not None and present.policy.citus is not None:
         return "manual", f"an operator must accept data loss, because {SPLITS}"

@@ -1,16 +1,14 @@
 """The request to initialize a new cluster."""
 
-from collections.abc import Mapping
-
 from appliance.cluster import durability
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import BeginBootstrap, BootstrapDamaged, BootstrapFromBackup, BootstrapWithOptions
 from appliance.cluster.config import read_policy
-from appliance.cluster.integrity.policy import WEEKLY
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.admission.config import absent_checks, minimums_check
+from appliance.ha.admission.protections import new_cluster_checks, starts_alone
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check
@@ -68,6 +66,8 @@ def bootstrap_checks(request: requests.Bootstrap, context: RequestContext) -> tu
         *checks,
         minimums_check(state, policy),
         *(absent_checks(policy) if request.stanza and state.format < 3 else ()),
+        *new_cluster_checks(request.document, context),
+        *starts_alone(state, policy),
     )
 
 
@@ -84,20 +84,8 @@ def _initialised(state: ClusterState) -> str:
     return f"cluster {state.name} is already bootstrapped, system identifier {state.system_identifier}"
 
 
-def with_safe_access(document: Mapping[str, object], state: ClusterState) -> dict[str, object]:
-    """Add the default of a new cluster. Without the key, a cluster behaves as before format 5."""
-    return {"api_certificates": "members", **document} if state.format >= 5 else dict(document)
-
-
 def bootstrap_command(request: requests.Bootstrap, context: RequestContext) -> BeginBootstrap | BootstrapFromBackup:
-    document = with_safe_access(request.document, context.state)
-    if context.state.format >= 3 and isinstance(given := document.get("integrity", {}), Mapping):
-        document["integrity"] = {"verify": WEEKLY, **given}
-    if context.state.format >= 4:
-        document.setdefault("commit_wait", "auto")
-    if context.state.format >= 5:
-        document.setdefault("pooled_sessions", "pin" if context.state.format >= 6 else "refuse")
-    begin = BeginBootstrap(request.cluster, request.node, document, context.id, order=context.order)
+    begin = BeginBootstrap(request.cluster, request.node, request.document, context.id, order=context.order)
     if request.plan is None:
         return begin
     if request.keep_passwords or request.repository_time_s:

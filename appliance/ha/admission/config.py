@@ -22,6 +22,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.frozen import replace
 from appliance.ha.admission.config_scope import needing_admin
+from appliance.ha.admission.protections import change_checks
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.admission.standby_cluster import role_checks
 from appliance.ha.election.eligibility import initialised_check
@@ -96,8 +97,7 @@ def _losses(before: Policy, policy: Policy) -> Iterator[Check]:
         yield Check("config.gives_up", "", True, detail)
     elif before.pooled_sessions == "refuse" and policy.pooled_sessions in {"pin", "report"}:
         detail = (
-            "STOPS refusing LISTEN, session advisory locks and similar state: such a client keeps its server"
-            " connection, but a session module of 0.5.0 only warns"
+            "STOPS refusing LISTEN, session advisory locks and similar state: such a client keeps its server connection"
         )
         yield Check("config.gives_up", "", True, detail)
     if (before.api_certificates, policy.api_certificates) == ("members", "any"):
@@ -209,7 +209,10 @@ def check_configure(request: requests.Configure, context: RequestContext) -> tup
     majors = (seen.report.server_version // 10000 for seen in context.reports.values())
     major = min(filter(None, majors), default=0) if context.state.upgrade is None else 0  # it may be rolled back
     checks = config_checks(context.state, document, request.version, context.right, context.election_max_s, major)
-    return (*checks, *role_checks(context, read_policy(document))) if all(check.ok for check in checks) else checks
+    if not all(check.ok for check in checks):
+        return checks
+    given_up = change_checks(context.state, document, context.reports)
+    return (*checks, *given_up, *role_checks(context, read_policy(document)))
 
 
 def configure_command(request: requests.Configure, context: RequestContext) -> SetConfig | DeclareDrops:

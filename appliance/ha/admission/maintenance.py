@@ -1,6 +1,6 @@
 """The preconditions of member removal, maintenance, pause and resume."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from appliance.cluster import synchronous
 from appliance.cluster.commands import (
@@ -11,6 +11,7 @@ from appliance.cluster.config import Policy, policy_in_force
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Rest
 from appliance.frozen import replace
+from appliance.ha.admission.protections import unlogged_tables
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.eligibility import NO_PRIMARY_CHANGE, describe, initialised_check, switchover_checks, unknown
 from appliance.ha.model import conflicts, requests
@@ -46,8 +47,23 @@ def removal_checks(
         Check("cluster.primary", name, force or opened or not state.initialised, current),
         Check("member.running", name, force or not lives, f"{age}{stop}"),
         Check("quorum.kept", name, majority_problem is None, majority_problem or "the other voters keep a quorum"),
-        strict_without(state, name),
+        _strict_after_removal(state, name, _down(state, reports) if lives else ()),
     )
+
+
+def _down(state: ClusterState, reports: Mapping[str, ReportSeen]) -> frozenset[str]:
+    running = {name for name, seen in reports.items() if seen.age_s <= FRESH_S and seen.report.running}
+    return frozenset(state.members.keys() - running)
+
+
+def _strict_after_removal(state: ClusterState, name: str, absent: Collection[str]) -> Check:
+    after = replace(_without(state, name), removed=state.removed | {name})
+    check = strict_without(after, name, absent)
+    has_one_standby = synchronous.possible_standbys(after) == 1 < synchronous.possible_standbys(state)
+    if check.ok and has_one_standby and synchronous.is_strict(after, policy_in_force(state)):
+        detail = "one standby is left, and commits wait while it is down; add a member, or set synchronous_mode_strict"
+        return replace(check, detail=detail, warning=True)
+    return check
 
 
 def maintenance_checks(
@@ -61,15 +77,17 @@ def maintenance_checks(
     member = state.members.get(name)
     if member is None:
         return (unknown(state, name),)
+    down = _down(state, reports)
     checks = [
         Check("member.known", name, True, f"is a member, at {member.raft}"),
         Check("quorum.kept", name, majority_problem is None, majority_problem or "the other voters keep a quorum"),
-        strict_without(state, name),
+        strict_without(state, name, () if name in down else down),  # one that is down makes nothing worse
     ]
     if state.primary == name:
         failed = refusal(switchover_checks(state, reports, policy, ""))
         detail = "will switch over first" if failed is None else f"cannot switch over: {describe(failed)}"
         checks.append(Check("maintenance.hand_over", name, failed is None, detail))
+        checks += unlogged_tables(state, reports)
     return tuple(checks)
 
 
@@ -101,13 +119,26 @@ def resume_checks(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tup
     return tuple(checks)
 
 
-def strict_without(state: ClusterState, name: str) -> Check:
-    """Check that strict mode would not block every commit without this member."""
-    left = replace(state, members={m.name: m for m in state.members.values() if m.name != name})
-    policy = policy_in_force(state)
-    asked = replace(policy, synchronous_node_count=1)
-    problem = synchronous.too_much(left, asked) if policy.synchronous_mode_strict and state.initialised else None
+def _without(state: ClusterState, name: str) -> ClusterState:
+    return replace(state, members={m.name: m for m in state.members.values() if m.name != name})
+
+
+def strict_without(state: ClusterState, name: str, absent: Collection[str] = ()) -> Check:
+    """Check that strict mode would not block every commit without this member and the `absent` ones."""
+    problem = why_commits_would_block(state, {name, *absent})
     return Check("sync.strict", name, problem is None, problem or "commits will not block without this member")
+
+
+def why_commits_would_block(state: ClusterState, absent: Collection[str]) -> str | None:
+    if not state.initialised or not synchronous.is_strict(state, policy_in_force(state)):
+        return None
+    serving = {name: m for name, m in state.members.items() if name not in absent and m.maintenance is None}
+    if synchronous.possible_standbys(replace(state, members=serving)):
+        return None
+    return (
+        "no member would be left as a synchronous standby, so commits would wait; start or add a member, end a"
+        " maintenance, or let commits continue on one disk with `appliance config set synchronous_mode_strict=false`"
+    )
 
 
 def check_maintenance(request: requests.Maintain, context: RequestContext) -> tuple[Check, ...]:

@@ -4,8 +4,8 @@ from appliance.cluster.apply import apply
 from appliance.cluster.commands import SetTags
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
-from appliance.frozen import replace
 from appliance.ha.admission.maintenance import check_known, removal_checks, strict_without
+from appliance.ha.admission.protections import lost_protections
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import Check
@@ -25,7 +25,10 @@ def check_tags(request: requests.Tag, context: RequestContext) -> tuple[Check, .
         or Refusal.parse(apply(state, SetTags(request.member, request.tags)).refused).message
         or _unknown_upstream(state, request)
     )
-    return (known, Check("member.tags", request.member, not problem, problem or "the tags are valid"))
+    valid = Check("member.tags", request.member, not problem, problem or "the tags are valid")
+    if problem:
+        return (known, valid)
+    return (known, valid, *lost_protections(state, apply(state, SetTags(request.member, request.tags)).state))
 
 
 def _unknown_upstream(state: ClusterState, request: requests.Tag) -> str:
@@ -71,8 +74,7 @@ def check_replacement(state: ClusterState, replicas: Replicas, name: str) -> tup
         is_primary = name == state.primary
         detail = "it is the running primary: switch over first" if is_primary else "it is not the primary"
         checks.append(Check("member.last_primary", name, not is_primary, detail))
-        running = {member.name: member for member in state.members.values() if member.name in replicas.up}
-        checks.append(strict_without(replace(state, members=running), name))
+        checks.append(strict_without(state, name, absent=state.members.keys() - replicas.up))
     return tuple(checks)
 
 

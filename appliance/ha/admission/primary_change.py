@@ -9,6 +9,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.zones.members import members_in
 from appliance.frozen import replace
 from appliance.ha.admission import standby_leader
+from appliance.ha.admission.protections import starts_alone, unlogged_tables
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import acceptance_checks, stopped_check, switchover_winner
 from appliance.ha.election.eligibility import confirmed_check, failover_checks, switchover_checks
@@ -30,6 +31,7 @@ def check_switchover(request: requests.Switchover, context: RequestContext) -> t
     checks = requested_checks(request, context)
     if request.due_unix_s is None and refusal(checks) is None:
         checks += (write_stop_check(request, context, checks, final=False),)
+    checks += unlogged_tables(context.state, context.reports)
     return checks if request.to or request.zone else (*checks, *_expected_target(context, checks))
 
 
@@ -124,7 +126,7 @@ def _data_loss_checks(request: requests.Failover, context: RequestContext) -> tu
     if request.skip_archive:
         return (*accepts, *stopped, skip_check(request.to, context.archive))
     archive = archive_checks(state, context.policy, request.to, context.archive) if may_lose else ()
-    return (*accepts, *stopped, *archive)
+    return (*accepts, *stopped, *archive, *starts_alone(state, context.policy))
 
 
 def replayer(request: requests.Failover, state: ClusterState, reports: Mapping[str, ReportSeen]) -> str:

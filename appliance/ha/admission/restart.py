@@ -12,8 +12,10 @@ from appliance.cluster.config import Policy
 from appliance.cluster.integrity.copies import holds_last_copy
 from appliance.cluster.records import OperationKind, RestartWish
 from appliance.cluster.state import ClusterState
+from appliance.cluster.synchronous import blocks_without_standby
 from appliance.cluster.values import NodeRole
 from appliance.frozen import replace
+from appliance.ha.admission.protections import unlogged_tables
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.cascade import can_be_copied
 from appliance.ha.election.eligibility import initialised_check, reachable, unknown
@@ -134,6 +136,7 @@ def restart_checks(
     ]
     if state.primary is not None and state.primary in names and not reload:
         checks.append(Check("restart.primary", state.primary, True, _for_the_primary(state, reports, wish)))
+        checks += unlogged_tables(state, reports) if rolls(state, reports, wish) else ()
     checks += (_reachable_check(state, reports.get(name), name) for name in dict.fromkeys(names))
     if not reload:  # a scheduled restart faces only these checks when it is due
         checks += conflicts.ROLLOUT.on(names).refusals(state)
@@ -242,6 +245,8 @@ def check_restart(request: requests.Restart, context: RequestContext) -> tuple[C
         return schedule_checks(context.state, request.whose)
     state, reports = context.state, context.reports
     checks = restart_checks(state, reports, request.whose)
+    for name in chosen(state, reports, request.whose):
+        checks += _last_standby(context, name)
     if state.primary is None or state.primary not in chosen(state, reports, request.whose):
         return checks
     check = stop_check(estimate_of(reports.get(state.primary)), request.max_stop_s, final=False)
@@ -266,7 +271,15 @@ def check_reinit(request: requests.Reinit, context: RequestContext) -> tuple[Che
     checks, seen = reinit_checks(state, reports, request.member), reports.get(request.member)
     if request.in_place and seen is not None and seen.report.notes.lacks_space:
         checks = tuple(check for check in checks if check.code != "member.rebuilding")
-    return (*checks, *named, *last, *_space_checks(request, context))
+    return (*checks, *named, *last, *_space_checks(request, context), *_last_standby(context, request.member))
+
+
+def _last_standby(context: RequestContext, name: str) -> tuple[Check, ...]:
+    is_last = context.state.sync_now.wanted.members == {name}
+    if not is_last or not blocks_without_standby(context.state, context.policy):
+        return ()
+    detail = "is the only synchronous standby, so commits wait until it or another standby streams"
+    return (Check("sync.strict", name, True, detail, warning=True),)
 
 
 def _space_checks(request: requests.Reinit, context: RequestContext) -> tuple[Check, ...]:

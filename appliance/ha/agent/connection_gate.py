@@ -10,11 +10,13 @@ from appliance.cluster import synchronous
 from appliance.cluster.config import Policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import Appointment
+from appliance.cluster.values import Appointment, LeaseStatus, Position
 from appliance.frozen import replace
+from appliance.ha.agent.stop import stop
 from appliance.ha.model.actions import ApplySettings, Decision, EndApplications, StopPostgres
 from appliance.ha.model.observation import InstanceSeen, Observation
 from appliance.ha.model.predicates import appointed, may_resume, was_given
+from appliance.ha.model.timeline_position import Standing, standing
 from appliance.ha.slots.agent import preparation
 
 HOLDS_CLIENTS = "rejects client connections until all Citus groups are ready"
@@ -35,11 +37,62 @@ def admits(state: ClusterState, seen: Observation) -> bool:
 
 
 def standby_admits(state: ClusterState, seen: Observation) -> bool:
-    """R21: return False for a former primary, from which a logical consumer could read commits that get lost."""
+    """Return whether the gate of a standby should be open."""
     if state.access.unchecked_epoch:  # R33
         return False
-    decodes = seen.logical.standby_decodes and state.logical_slots.kept and state.standby is None
-    return not (decodes and state.synchronous and was_given(state, seen, (seen.instance or seen.directory).timeline))
+    if _is_former_primary(state, seen) and seen.logical.standby_decodes and state.logical_slots.kept:  # R21
+        return False
+    return not _hides_commits(state, seen)
+
+
+def _is_former_primary(state: ClusterState, seen: Observation) -> bool:
+    """Return whether this member of a synchronous cluster is still on the timeline on which it was the primary."""
+    is_on_own_timeline = was_given(state, seen, (seen.instance or seen.directory).timeline)
+    return is_on_own_timeline and state.synchronous and state.standby is None
+
+
+def _hides_commits(state: ClusterState, seen: Observation) -> bool:
+    """Return whether a former primary may have commits that no standby has, and that an election discards."""
+    if not _is_former_primary(state, seen):
+        return False
+    if seen.postmaster is not None and seen.directory.standby_signal and seen.told_admits:
+        return False  # an open gate stays open, because its WAL on this timeline no longer grows
+    if (held := appointed(state, seen)) is not None:
+        return held.ended is None and _could_be_lost(_followed(state), {held.node})
+    end = _end_of_wal(seen)
+    if end is None or state.appointment is None:
+        return True
+    winner = state.appointment.start
+    winner_has_all = end.timeline == winner.timeline and end.lsn <= winner.lsn
+    return not winner_has_all and standing(state, end.timeline, end.lsn) is not Standing.ANCESTOR
+
+
+def _end_of_wal(seen: Observation) -> Position | None:
+    """Return the position behind a former primary's last commit, or None while it is unknown."""
+    instance, directory = seen.instance, seen.directory
+    if instance is not None and instance.in_recovery and instance.replay_waits:
+        return Position(instance.timeline, instance.replayed_lsn)
+    if seen.postmaster is None and directory.shut_down and directory.was_primary:
+        return Position(directory.timeline, directory.checkpoint_lsn)
+    return None
+
+
+def keep_stopped(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Keep a former primary stopped if its gate would stay closed for long.
+
+    libpq does not try the next host after a rejected login, so the gate would also keep clients from a new primary.
+    """
+    if not _hides_commits(state, seen):
+        return None
+    reason = "an election could discard its last commits, so it serves no reads"
+    if seen.postmaster is not None:
+        is_isolated = seen.contact_s is not None and seen.contact_s > policy.ttl_s
+        return stop(state, seen, policy, reason) if is_isolated and seen.directory.standby_signal else None
+    has_quorum = seen.contact_s is not None and seen.contact_s <= policy.failure_timeout_s
+    other_site_may_lead = state.site is not None and state.election is None and state.lease is not LeaseStatus.HELD
+    if has_quorum and not other_site_may_lead:
+        return None  # it votes, or follows its successor
+    return Decision(f"PostgreSQL stays stopped until a primary is elected: {reason}")
 
 
 def _awaits_upgrade(state: ClusterState, seen: Observation) -> bool:

@@ -126,8 +126,11 @@ def finish_job(state: ClusterState, seen: Observation, policy: Policy) -> Decisi
 
 
 def retire(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Stop PostgreSQL on a removed member, so that its slot can be dropped (R15). The data directory is kept."""
-    if seen.me.name not in state.removed:
+    """Stop PostgreSQL on a removed member, which would serve withdrawn rows and passwords. Its data is kept.
+
+    Its slot can then be dropped (R15).
+    """
+    if seen.me.name not in state.removed and not seen.removed:
         return None
     reason = f"{seen.me.name} was removed from the cluster"
     return Decision(reason) if seen.postmaster is None else stop(state, seen, policy, reason)
@@ -268,6 +271,7 @@ RULES: tuple[Rule, ...] = (
     operations.rebuild_on_request,
     restore.yield_directory,
     restore.restore_standby,
+    connection_gate.keep_stopped,
     startup.rebuild,
     write_pages,
     slot_files.place_slots,

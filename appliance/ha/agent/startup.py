@@ -38,6 +38,7 @@ from appliance.ha.model.predicates import (
     changes_role,
     foreign_directory,
     holds_lease,
+    keeps_lease_while_down,
     may_resume,
     me,
     needs_rebuild,
@@ -178,9 +179,9 @@ def await_lease(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     held = may_resume(state, seen)
     if held is None or seen.postmaster is not None or seen.directory.standby_signal:
         return None
-    if holds_lease(state, seen, policy) or (
-        seen.answer_age_s > 2 * policy.ttl_s and not started_on_request(state, seen)
-    ):
+    keeps_unlogged_rows = keeps_lease_while_down(state) and seen.directory.shut_down
+    has_waited = seen.answer_age_s > 2 * policy.ttl_s and not started_on_request(state, seen)
+    if holds_lease(state, seen, policy) or (has_waited and not keeps_unlogged_rows):
         return None
     return Decision(f"waiting for the lease of epoch {held.epoch}")
 
@@ -341,20 +342,20 @@ def _has_standbys(state: ClusterState, seen: Observation) -> bool:
 
 
 def start_standby(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    """Start as a standby to serve reads. Without a primary or a quorum, start without an upstream."""
+    """Start as a standby to serve reads. Without a primary, start without an upstream."""
     directory = seen.directory
     if seen.postmaster is not None or me(state, seen).role is NodeRole.WITNESS or not state.initialised:
         return None
     if directory.kind is not DirectoryKind.CLUSTER or directory.problem or not same_cluster(state, seen):
         return None
-    if seen.contact_s is None and seen.answer_age_s <= 2 * policy.ttl_s:
+    if seen.contact_s is None:  # it may have been removed while it was down, and its data may be withdrawn
         return Decision("waiting for a quorum before starting PostgreSQL")
     if (waiting := _await_space(state, seen) or wait_after_failed_start(seen)) is not None:
         return waiting
     held, actions = may_resume(state, seen), list[Action]()
     if held is not None and held.opened:
         actions.append(NoteFenced(held.epoch))
-    there = source(state, seen) if seen.contact_s is not None else ""
+    there = source(state, seen)
     actions.append(StartStandby(there))
     return Decision(
         f"starting as a standby of {there}" if there else "starting as a standby without an upstream", tuple(actions)

@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
-from appliance.cluster.synchronous import confirms
+from appliance.cluster.synchronous import blocks_without_standby, confirms
 from appliance.cluster.values import ASYNCHRONOUS, BLOCKED, Member, NodeRole, SyncSet
 from appliance.cluster.zones.members import zone_of
 from appliance.frozen import frozen, replace
@@ -76,7 +76,7 @@ def wanted_now(
         needed = policy.synchronous_cross_site == "prefer_remote" and _remote(own, near) and not _remote(own, fit)
         near = near if needed else fit
     found = _chosen(policy, own, near)
-    if not found.members and policy.synchronous_mode_strict:
+    if not found.members and blocks_without_standby(state, policy):
         found = _strict_fallback(newest, able, reports)
     elif not found.members and primary.report.ending:
         return None  # all hosts are shutting down: keep the set, so that the first to return can satisfy R7
@@ -100,13 +100,19 @@ def _strict_fallback(newest: SyncSet, able: list[Member], reports: Mapping[str, 
     return SyncSet(min(newest.k, len(left)), left, tuple(name for name in newest.order if name in left))
 
 
-def wanted_next(state: ClusterState, policy: Policy, candidate: str, voters: Iterable[str]) -> SyncSet:
-    """Choose a new primary's first synchronous set from the other voters, which are known to be up (R7a)."""
+def wanted_next(
+    state: ClusterState, policy: Policy, candidate: str, voters: Iterable[str], *, recovers: bool = False
+) -> SyncSet:
+    """Choose a new primary's first synchronous set from the other voters, which are known to be up (R7a).
+
+    `recovers`: the operation may leave no standby, so by default the primary may start alone (R7c).
+    """
     if policy.synchronous_mode == "off":
         return ASYNCHRONOUS
     others = [Standby(state.members[name]) for name in sorted(voters) if name != candidate]
     found = _chosen(policy, state.members.get(candidate), [s for s in others if may_be_waited_for(s.member)])
-    if not found.members and policy.synchronous_mode_strict:
+    blocks = policy.synchronous_mode_strict if recovers else blocks_without_standby(state, policy)
+    if not found.members and blocks:
         able = [m for m in state.members.values() if m.name != candidate and may_be_waited_for(m)]
         found = _strict_fallback(state.sync_now.wanted, able, {})
     return replace(found, failsafe=policy.failsafe_mode)

@@ -23,7 +23,7 @@ from appliance.ha.election.ranking import (
 from appliance.ha.election.sync_selection import wanted_next
 from appliance.ha.leader.archive_replay import begin_replay, replay_note
 from appliance.ha.leader.unclean_stop import election_facts, primary_stop, with_kill
-from appliance.ha.model.predicates import free_timeline
+from appliance.ha.model.predicates import free_timeline, keeps_lease_while_down
 from appliance.ha.model.reports import FRESH_S
 from appliance.ha.model.situation import Plan, Situation, fresh, in_vain, reported_position, silence_s
 from appliance.ha.model.slow_disk import why_slow
@@ -47,6 +47,8 @@ def depose_silent_primary(now: Situation) -> Plan | None:
     )
     if held is None or not (waits or lease is LeaseStatus.HELD):
         return None
+    if keeps_lease_while_down(now.state):
+        return None  # no other member could be elected
     if held.unguarded and not data_loss.stated_stopped(now.state):
         return None  # R17: it has no fencing deadline, so elapsed time proves nothing
     silent_s = silence_s(now.leader)
@@ -203,12 +205,19 @@ def appoint(now: Situation) -> Plan | None:
     followers = {v.node for v in votes if v.position <= choice.position}
     if needless and not _accepts_loss(state):
         followers |= missing - {previous}  # their votes are not awaited, but the first commits must wait for them
-    wanted = wanted_next(state, now.policy, choice.node, (name for name in followers if not ends(now, name)))
+    staying = (name for name in followers if not ends(now, name))
+    wanted = wanted_next(state, now.policy, choice.node, staying, recovers=_is_recovery(state, choice, votes))
     timeline = free_timeline(state, now.reports)
     reason = with_kill(f"{summary}{notes}", previous, facts, choice)
     result = (election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at)
     command = AppointWithFacts(*result, facts) if state.format >= AppointWithFacts.since_format else Appoint(*result)
     return Plan(f"{summary}; election {election.number}: {outcome.tally(state, choice, votes)}{notes}", (command,))
+
+
+def _is_recovery(state: ClusterState, choice: Vote, votes: tuple[Vote, ...]) -> bool:
+    """Return whether the election accepts a loss, promotes a standby cluster, or follows a quorum recovery (R7c)."""
+    follows_recovery = bool(state.history) and state.history[-1].recovery != state.recovery.number
+    return follows_recovery or state.last_primary is None or elections.winner_refused(state, choice, votes) is not None
 
 
 def _undoing_upgrade(now: Situation) -> set[str]:

@@ -41,7 +41,6 @@ from appliance.ha.leader.links import note_links
 from appliance.ha.leader.operations import take_turns
 from appliance.ha.leader.restore import advance_restore
 from appliance.ha.leader.rolling import begin_scheduled
-from appliance.ha.leader.session_protection import note_session_protection
 from appliance.ha.leader.sites.steps import drop_empty_loss, lead_site, take_term
 from appliance.ha.leader.slot_restarts import restart_for_slots
 from appliance.ha.leader.standby_cluster import lead_standby_cluster
@@ -230,7 +229,6 @@ RULES: tuple[Rule, ...] = (
     take_turns,
     finish_removal,
     raise_format,
-    note_session_protection,
     note_position,
     note_standstill,
     name_stanza,

@@ -154,7 +154,7 @@ def _carry(now: Situation, upgrade: Upgrade) -> Plan | None:
     kept = stopped_directory(now.reports, plan.kept)
     if awaited and _waited_s(now, upgrade) < _STRAGGLER_S:
         return None
-    wanted = wanted_next(state, now.policy, plan.primary, carried)
+    wanted = wanted_next(state, now.policy, plan.primary, carried, recovers=True)
     command = SwitchGeneration(upgrade.number, tuple(carried.values()), kept, wanted)
     refused = "upgrade.standby: no standby is upgraded" if names and not carried else refusal_of(state, command)
     if refused is None:

@@ -1,24 +1,20 @@
 """Whether a member's commits keep waiting for their standby after a cancel or a termination (R5b)."""
 
-from dataclasses import field
-
 from appliance.frozen import frozen, replace
 from appliance.ha.model.health import Fault, Health
 
-NOT_INSTALLED = "the module is not installed"
-HINT = "run `appliance commit-wait build` on the hosts, then `appliance restart --pending --rolling`"
+BUILD = "appliance commit-wait build --download-headers"
+HINT = f"run `{BUILD}` on the hosts, then `appliance restart --pending --rolling`"
 
 
 @frozen
 class CommitWait:
     in_force: bool | None = None
-    """on the server that answered last; None: the module is loaded, and its trial is still running"""
+    """on the server that answered last; None: none has answered, or the trial of the loaded module is still running"""
     epoch: int = 0
     """the epoch of this member's last primary, if the module was in force there; otherwise 0"""
     problem: str = ""
     """why the next start cannot load the module, although the configuration asks for it"""
-    absent: bool = field(default=False, compare=False)
-    """that problem is that the module is not installed; never set before 0.5.0"""
 
 
 def with_requirement(health: Health, found: CommitWait | None, setting: str) -> Health:

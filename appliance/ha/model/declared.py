@@ -24,6 +24,8 @@ class DeclaredReport:
     """the first few keys with `absent: true` whose object exists, and is not one that the entry may drop"""
     preloaded: str | None = None
     """the running value of shared_preload_libraries; None if unknown"""
+    open_to_all: tuple[str, ...] = ()
+    """the first few declared databases without `connect` that every role can enter"""
 
 
 @frozen

@@ -37,6 +37,8 @@ class Health:
     xid_age: int | None = None
     """rounded down to millions, as is the next one"""
     multixact_age: int | None = None
+    unlogged: tuple[str, ...] = ()
+    """of a primary: the first few unlogged tables that have pages"""
     no_checksums: bool = False
     interrupted_waits: int = 0
     """the waits for a standby that PostgreSQL has logged as cancelled since this node process started"""

@@ -57,7 +57,6 @@ class Answer:
     router_tokens: tuple[RouterToken, ...] = ()
     """of a site"""
     router_token_terms: Mapping[str, RouterTokenTerms] = field(default_factory=dict)
-    requires_session_module: bool = False
     """of a site"""
     revoked_keys: tuple[str, ...] = ()
     """of the hosts that were removed from the sender's cluster, or replaced"""

@@ -562,6 +562,8 @@ class Observation:
     """RFC 3339; recorded in commands for display, and not read by any rule"""
     contact_s: float | None = None
     """age of the last proof of contact with a quorum; None: none yet"""
+    removed: bool = False
+    """the other members have refused this host as removed or replaced, and no quorum has accepted it since"""
     guarded: bool | None = True
     """the guard holds a deadline; None: the guard does not respond"""
     switch: Mapping[int, Position] = field(default_factory=dict)

@@ -9,7 +9,7 @@ from appliance.cluster.records import NOTHING, OperationKind
 from appliance.cluster.sites.roles import awaited_end
 from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent, parted_at
-from appliance.cluster.values import Appointment, LeaseStatus, Member, Position
+from appliance.cluster.values import Appointment, LeaseStatus, Member, NodeRole, Position
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.reports import Report, ReportSeen
@@ -198,6 +198,13 @@ def wal_standing(state: ClusterState, seen: Observation) -> Standing:
         return Standing.UNKNOWN
     # A crashed primary: the end of its WAL is unknown until recovery has run.
     return Standing.SAME if directory.timeline == held.timeline else Standing.DIVERGED
+
+
+def keeps_lease_while_down(state: ClusterState) -> bool:
+    """Return whether the only data member keeps its epoch through a stop. A new promotion empties unlogged tables."""
+    with_data = [member for member in state.members.values() if member.role is not NodeRole.WITNESS]
+    is_alone = len(with_data) == 1 and state.site is None and state.standby is None
+    return is_alone and state.primary == with_data[0].name and state.running_operation() is None
 
 
 def was_given(state: ClusterState, seen: Observation, timeline: int) -> bool:

@@ -22,6 +22,7 @@ from appliance.ha.model.declared import DeclaredReport
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.file_reload import FileReload
 from appliance.ha.model.health import Health
+from appliance.ha.model.host_setup import HostSetup, PoolerHba
 from appliance.ha.model.links import SiteReport
 from appliance.ha.model.load import Load
 from appliance.ha.model.logical_slots import LogicalReport
@@ -128,8 +129,8 @@ class RoutersSeen:
     """even their smallest pools could use up the reserve in max_connections"""
     unprotected: int = 0
     """connected routers whose pooled ports pass session state between clients"""
-    protected: int = 0
-    """connected routers whose pooled ports use the session module; never set before 0.6.0"""
+    not_pooled: int = 0
+    """connected routers whose pooled ports give each client its own server connection"""
 
 
 def _connections(senders: tuple[SenderSeen, ...]) -> object:
@@ -289,7 +290,9 @@ class Report:
     copy_bytes: Statistic[int | None] = None
     """the size of its data without WAL and tablespaces; None: unknown"""
     commit_wait: Urgent[CommitWait | None] = None
-    """None: its PostgreSQL has not answered yet, or its release is older than 0.4.0"""
+    """None: it is a witness"""
+    setup: Ordinary[HostSetup | None] = None
+    """None: its release is older than 0.7.0"""
     routers: Statistic[RoutersSeen | None] = None
     session_module: Urgent[SessionModuleSeen | None] = None
     """None: its PostgreSQL has not answered yet, or its release is older than 0.5.0"""
@@ -301,11 +304,11 @@ class Report:
     """the first few of its own PgBouncer"""
     has_pooler: Ordinary[bool] = False
     pooler_limit: Ordinary[str] = ""
-    """why its own PgBouncer cannot keep sessions apart even with the module; never set before 0.5.0"""
-    pooler_protects: Ordinary[bool] = False
-    """its own PgBouncer uses the session module; never set before 0.6.0"""
+    """why its own PgBouncer gives each client its own server connection"""
+    pooler_hba: Ordinary[PoolerHba | None] = None
+    """None: it has no PgBouncer, or its release is older than 0.7.0"""
     pooler_closed: Ordinary[str] = ""
-    """why its own PgBouncer refuses all clients instead of serving them unprotected; never set before 0.6.0"""
+    """why its own PgBouncer refuses all clients instead of serving them unprotected"""
     server_certificate: Ordinary[ServerCertificateSeen | None] = None
     roles_record: Ordinary[tuple[int, ...]] = ()
     """the version of the record of roles that it has stored; empty: none"""

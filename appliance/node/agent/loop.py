@@ -28,6 +28,7 @@ from appliance.node.agent.lease_keeper import LeaseKeeper
 from appliance.node.agent.pace import Pace
 from appliance.node.agent.policies import Policies
 from appliance.node.agent.publish import Round
+from appliance.node.agent.removal import is_removed
 from appliance.node.agent.renewer import Renewer
 from appliance.node.agent.report_builder import ReportBuilder
 from appliance.node.agent.reporter import Reporter
@@ -134,7 +135,8 @@ class ControlLoop:
 
     def observe_host(self, state: ClusterState, policy: Policy) -> Observation:
         """Observe PostgreSQL and its data directory. A shutdown also calls this, after the last iteration."""
-        return self.observer.look(
+        status = self.replica.status()
+        seen = self.observer.look(
             state,
             policy,
             guard=self.keeper.guard_status,
@@ -142,8 +144,10 @@ class ControlLoop:
             lease=self.keeper.seen(boottime_s()),
             contact_s=self.reporter.contact_s(),
             reports=of_generation(state, self.reporter.reports(boottime_s())),
-            log_incarnation=self.replica.status().incarnation,
+            log_incarnation=status.incarnation,
         )
+        has_quorum = seen.contact_s is not None and seen.contact_s <= policy.failure_timeout_s
+        return replace(seen, removed=True) if not has_quorum and is_removed(status) else seen
 
     def _decide(self, state: ClusterState, seen: Observation, policy: Policy) -> Decision:
         decision = self.shutdown.rule(state, seen, policy) or decide(state, seen, policy)

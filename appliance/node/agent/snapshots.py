@@ -46,7 +46,7 @@ class Snapshots:
         """Return the snapshot of the iteration that began at `began_s`. It becomes the latest."""
         status = self._raft_status()
         was_removed = self.latest is not None and self.latest.raft.removed_by
-        if status.removed_by and not was_removed:  # take no action and keep the data: the peers may be wrong
+        if status.removed_by and not was_removed:
             self._events.emit("raft.removed", "error", by=status.removed_by)
         snapshot = published(self._config, done, self.heard(done.view.state, done.taken_s), status, self.latest)
         self.latest = self._measured(began_s, snapshot)

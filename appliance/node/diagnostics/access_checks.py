@@ -25,16 +25,13 @@ def access_checks(config: NodeConfig, snapshot: NodeSnapshot) -> Iterator[HostCh
             found += _known_passwords(credentials, former_hosts)
             found += _old_sessions(config, snapshot, credentials)
             found += _application_password(config, snapshot, credentials)
-    return (HostCheck(code, False, detail, remedy, advice=True) for code, detail, remedy in found)
+    # A host that knows the replication password needs nothing else to read all data.
+    return (HostCheck(code, False, detail, remedy, advice=code != "access.passwords") for code, detail, remedy in found)
 
 
 def _certificates(config: NodeConfig, snapshot: NodeSnapshot, former_hosts: list[RevokedKey]) -> _Found:
     if config.tls is None:
         return
-    if config.http.tls and snapshot.state.initialised and snapshot.policy.api_certificates == "any":
-        detail = "every certificate that a CA in tls.ca has signed has the scope admin in the HTTP API"
-        remedy = "give your scripts tokens, and run `appliance config set api_certificates=members`"
-        yield "access.certificates", detail, remedy
     _, trusted = certificates.authorities(config.tls)
     if holders := sorted({each.member for each in former_hosts if each.binding.ca in trusted}):
         detail = f"the former host of {', '.join(holders)} had the key of a CA that is still trusted"

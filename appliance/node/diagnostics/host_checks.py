@@ -8,11 +8,11 @@ from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from appliance.cluster.addresses import is_loopback
 from appliance.config.model import NodeConfig
 from appliance.config.neighbors import collisions, neighbors, sharing_disk
 from appliance.node.runtime.ports import why_unreachable
 from appliance.postgres.util.binaries import UNTESTED, Binaries
-from appliance.status.notices import is_loopback
 from appliance.status.snapshot import HostCheck
 from raft import ReplicaStatus
 

@@ -10,7 +10,6 @@ from appliance.config.model import NodeConfig
 from appliance.config.neighbors import file_systems
 from appliance.node.tls.certificates import unlisted_hosts
 from appliance.postgres.util import disk_space
-from appliance.status.notices import is_loopback
 from appliance.status.snapshot import HostCheck
 from raft.certificates import CertificateError
 
@@ -23,7 +22,6 @@ def production_checks(
     has_issuer = state is not None and any(bound.ca for bound in state.access.keys.values())
     for code, detail, remedy in (
         *_disks(config, root),
-        *_http(config),
         *_certificate(config, has_issuer=has_issuer),
         *_unit(root),
     ):
@@ -47,17 +45,6 @@ def _is_remote(path: Path, root: Path) -> bool:
     mounts = (line.split() for line in (root / "proc/self/mounts").read_text(errors="replace").splitlines())
     remote = ("nfs", "cifs", "smb", "ceph", "fuse.", "autofs")
     return any(kind.startswith(remote) and path.is_relative_to(place) for _, place, kind, *_ in mounts)
-
-
-def _http(config: NodeConfig) -> _Found:
-    if is_loopback(config.http.listen):
-        return
-    if not config.http.tls:
-        detail = f"the HTTP API on {config.http.listen} is unencrypted, including its tokens"
-        yield "host.http_tls", detail, "set http.tls in node.yml (docs/how-to/tls-and-passwords.md)"
-    if config.http.open == "all":
-        detail = f"the HTTP API on {config.http.listen} answers reads without a token"
-        yield "host.http_open", detail, "set http.open to health in node.yml, and give each monitor a token"
 
 
 def _certificate(config: NodeConfig, *, has_issuer: bool) -> _Found:

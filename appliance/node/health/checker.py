@@ -14,7 +14,7 @@ from appliance.ha.model.health import Fault, Health
 from appliance.ha.model.observation import Alert, FailedLogins
 from appliance.node.health import installation, limits
 from appliance.node.health.damage import Damage, cleared_s
-from appliance.node.health.databases import GONE, Database, examine, unusable
+from appliance.node.health.databases import GONE, UNLOGGED_NAMED, Database, examine, unusable
 from appliance.node.health.logins import TOO_MANY_CONNECTIONS, Logins
 from appliance.node.health.reference import Reference
 from appliance.node.health.server_log import ServerLog, interrupted_waits
@@ -193,6 +193,7 @@ class Checker:
         faults = tuple(replace(fault, message=hidden_message(fault.message)) for fault in reported)
         was_checked = self.result.pid == self._server.pid and self.result.health.checked
         xid_age, multixact_age = (facts[key][0] // 10**6 * 10**6 if facts else None for key in ("xid", "multixact"))
+        unlogged_tables = sorted(table for each in self._found.values() for table in each.unlogged_tables)
         health = Health(
             checked=complete and (was_checked or bool(faults) or not (found or self._suspects)),
             faults=faults,
@@ -201,6 +202,7 @@ class Checker:
             interrupted_waits=self._interrupted,
             xid_age=xid_age,
             multixact_age=multixact_age,
+            unlogged=tuple(unlogged_tables[:UNLOGGED_NAMED]),
         )
         earlier, latest = self._connections[0], self._connections[-1]
         alerts = (*self._alerts, *([latest] if earlier and latest else []))

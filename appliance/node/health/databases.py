@@ -14,6 +14,7 @@ REBUILT_FOR = "appliance.sort_order"
 GONE = ("3D000", "55000")
 """Also the errors of a database that was just dropped, renamed or closed."""
 _NO_LOCALE = ("22023", "0A000")
+UNLOGGED_NAMED = 5
 _NEEDS = f"""
 WITH RECURSIVE
 here AS (SELECT oid, to_jsonb(d) AS d FROM pg_database AS d WHERE datname = current_database()),
@@ -32,6 +33,8 @@ SELECT json_build_object(
   'encoding', getdatabaseencoding(),
   'scanned', pg_relation_size('pg_index'),
   'unlogged', (SELECT coalesce(sum(size), 0) FROM unlogged),
+  'filled', ARRAY(SELECT oid::regclass::text FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u'
+    AND pg_relation_filepath(oid) IN (SELECT path FROM unlogged WHERE size > 0) ORDER BY oid LIMIT {UNLOGGED_NAMED}),
   'rebuilt', current_setting('{REBUILT_FOR}', true),
   'quoted', quote_ident(current_database()),
   'collations', ARRAY(
@@ -102,6 +105,8 @@ class Database:
     search_files: frozenset[str] = frozenset()
     scanned_bytes: int = 0
     unlogged_bytes: int = 0
+    unlogged_tables: tuple[str, ...] = ()
+    """the first few that have pages"""
 
 
 def unusable(name: str, error: PostgresError) -> Fault | None:
@@ -136,7 +141,8 @@ def examine(logins: Logins, name: str) -> Database:
         for option, value in re.findall(r"(\w+)\"? *= *'?(\w+)", options or "")
         if option.lower() in _SUFFIXES
     )
-    return Database(tuple(faults), tuple(orders), libraries, files, needs["scanned"], needs["unlogged"])
+    filled = tuple(f"{needs['quoted']}.{table}" for table in needs["filled"])
+    return Database(tuple(faults), tuple(orders), libraries, files, needs["scanned"], needs["unlogged"], filled)
 
 
 def _sort_order(ask: Ask, collation: dict[str, Any], needs: dict[str, Any]) -> list[SortOrder]:

@@ -21,6 +21,11 @@ class CommitWaitModule(PreloadedModule):
     def forget_primary(self) -> None:
         self.seen = self.seen and replace(self.seen, epoch=0)
 
+    def observe_files(self, binaries: Binaries) -> None:
+        """While PostgreSQL does not answer, keep what is known of its last run, and check only the installation."""
+        self.check(binaries, at_once=bool(self.problem))
+        self.seen = replace(self.seen or CommitWait(), problem=self.problem)
+
     def observe(self, answer: ServerStatus, binaries: Binaries, epoch: int) -> None:
         """`epoch` is this member's as the elected primary, or 0."""
         loaded = any(parameter.name == modules.COMMIT_WAIT_PARAMETER for parameter in answer.fixed)
@@ -28,7 +33,7 @@ class CommitWaitModule(PreloadedModule):
         in_force = loaded and self.loaded_has_passed
         last_epoch = self.seen.epoch if self.seen is not None else 0
         protected_epoch = last_epoch if answer.in_recovery else epoch * bool(in_force)
-        self.seen = CommitWait(in_force, protected_epoch, self.problem, self.is_absent)
+        self.seen = CommitWait(in_force, protected_epoch, self.problem)
         if self.wanted:
             self.pending = {"commit_wait": Pending("off", "on")} if in_force is False and not self.problem else {}
         else:

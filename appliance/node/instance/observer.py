@@ -105,7 +105,9 @@ class Observer:
         seen = self._reader.with_activity(seen, now_s)
         seen = self._pending_actions.with_stop(seen, now_s)
         seen = with_peers(seen, state, reports, self._reader.reached_lsn)
-        return seen if server.adopting else self._as_managed(context, seen)
+        if server.adopting:
+            return self._reader.with_installed_modules(seen, policy)
+        return self._as_managed(context, seen)
 
     def _instance(self, state: ClusterState, server: ServerReading) -> InstanceSeen | None:
         """R6: read pg_wal after the status query, so that the files are at least as new as its positions."""

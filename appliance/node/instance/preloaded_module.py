@@ -6,7 +6,6 @@ import threading
 from contextlib import suppress
 from pathlib import Path
 
-from appliance.ha.model.commit_wait import NOT_INSTALLED
 from appliance.ha.model.observation import FailedStart
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.config import modules
@@ -90,7 +89,7 @@ class PreloadedModule:
         self._checked_s = boottime_s()
         self._path = None
         self._installed = ""
-        self._missing = NOT_INSTALLED
+        self._missing = f"the {modules.TITLES[self.name]} is not installed"
         path = modules.find_module(self.name, binaries.major)
         self._absent = path is None
         if path is None:
@@ -112,6 +111,8 @@ class PreloadedModule:
 
     def _try(self, binaries: Binaries, path: Path, key: str) -> None:
         problem = ""
+        if _fails_to_load(binaries, path):  # this takes milliseconds, so a bootstrap need not wait for the trial
+            self._problems[key] = f"PostgreSQL cannot load {path}"
         for _ in range(_SLOW_TRIALS):
             began_s = boottime_s()
             problem = _trial_problem(binaries, path)

@@ -10,7 +10,7 @@ from pathlib import Path
 from appliance.cluster.config import Policy
 from appliance.cluster.progress import is_record_end
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import Position
+from appliance.cluster.values import NodeRole, Position
 from appliance.config.sections import NO_WATCHDOG, WatchdogSection
 from appliance.frozen import replace
 from appliance.guard.client import GuardStatus, Postmaster
@@ -275,10 +275,12 @@ class Reader:
         self._checkpointer.observe(answer, now_s, set_is_empty=set_is_empty)
         durability.observe(answer if idle else None, policy, now_s)
         commit_wait, held = self._local.commit_wait, state.appointment
-        commit_wait.configure(wanted=policy.commit_wait != "off")
+        self._configure_modules(policy)
         if answer is not None and not may_hang(seen.storage):
             commit_wait.observe(answer, self._local.binaries, held.epoch if held and held.node == self._me else 0)
-        self._observe_session_module(seen, state, policy)
+        elif not state.initialised and seen.me.role is not NodeRole.WITNESS:
+            commit_wait.observe_files(self._local.binaries)  # a bootstrap needs to know whether it is installed
+        self._observe_session_module(seen, state)
         standbys = streaming_addresses(state, reports) if state.primary == self._me else {}
         self._readiness.observe(now_s, standbys, idle=idle and seen.job is None)
         self._archive_mode = self._archive_mode if answer is None else answer.archive_mode
@@ -444,9 +446,18 @@ class Reader:
         ended = [Position(left.timeline, left.switch_lsn) for left in without_empty(history)]
         return dict(zip((*(each.timeline for each in ended[1:]), timeline), ended, strict=True))
 
-    def _observe_session_module(self, seen: Observation, state: ClusterState, policy: Policy) -> None:
+    def with_installed_modules(self, seen: Observation, policy: Policy) -> Observation:
+        """Prepare the modules for the first start of a server that is being adopted."""
+        self._configure_modules(policy)
+        self._local.commit_wait.observe_files(self._local.binaries)
+        return replace(seen, commit_wait=self._local.commit_wait.seen)
+
+    def _configure_modules(self, policy: Policy) -> None:
+        self._local.commit_wait.configure(wanted=policy.commit_wait != "off")
+        self._local.session_module.configure(wanted=policy.pooled_sessions != "off")
+
+    def _observe_session_module(self, seen: Observation, state: ClusterState) -> None:
         module = self._local.session_module
-        module.configure(wanted=policy.pooled_sessions != "off")
         if self._answer is None:
             return
         if not may_hang(seen.storage):

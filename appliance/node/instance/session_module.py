@@ -26,18 +26,14 @@ class SessionModule(PreloadedModule):
 
     def observe(self, answer: ServerStatus, *, has_poolers: bool) -> None:
         """Read no file. Without poolers, no restart is asked for, and the module arrives with the next one."""
-        count, *uses = answer.session_module.split() or [""]
+        count, *_ = answer.session_module.split() or [""]
         loaded = count.isascii() and count.isdecimal()
         revision = int(answer.session_module_revision) if answer.session_module_revision.isdecimal() else 1
-        # An outdated module is still used, because it protects more than none.
-        outdated = loaded and revision < modules.SESSIONS_REVISION
         self._follow_schema_changes(int(count) if loaded else 0, revision)
         self.seen = SessionModuleSeen(
             loaded=loaded,
             problem=self.problem,
             schema_changes=self._schema_changes,
-            unsafe_uses=tuple(uses),
-            outdated=outdated,
             revision=revision if loaded else 0,
         )
         self.pending = {}

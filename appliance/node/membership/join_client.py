@@ -9,6 +9,7 @@ from appliance.cluster.addresses import reachable_address
 from appliance.cluster.state import FORMAT
 from appliance.config.tls import TlsSection
 from appliance.frozen import replace
+from appliance.ha.model.protections import Host
 from appliance.node.membership.join_token import INCOMPLETE, JoinTicket
 from appliance.node.runtime.privileges import user_for
 from appliance.node.runtime.rpc import Join, Joined, KeyRevoked, MessageError, decode, encode
@@ -46,12 +47,13 @@ def join(
     hosts: tuple[str, ...],
     timeout_s: float,
     role: str = "",
+    host: Host | None = None,
 ) -> Joined:
     """Join the cluster and write the files named in `tls`. Raises JoinProblem."""
-    answer = _ask(invitation, replace(_question(invitation, address, tls, hosts), role=role), timeout_s)
+    answer = _ask(invitation, replace(_question(invitation, address, tls, hosts), role=role, host=host), timeout_s)
     if isinstance(answer, KeyRevoked) and tls is not None:  # this host was a member before
         files.write_key(tls.key, certificates.new_key())
-        answer = _ask(invitation, replace(_question(invitation, address, tls, hosts), role=role), timeout_s)
+        answer = _ask(invitation, replace(_question(invitation, address, tls, hosts), role=role, host=host), timeout_s)
     if not isinstance(answer, Joined):
         raise JoinProblem(f"unexpected {type(answer).__name__} response; run the same version on all nodes")
     if tls is not None and answer.certificate:

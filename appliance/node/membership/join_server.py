@@ -19,6 +19,7 @@ from appliance.cluster.addresses import is_reachable
 from appliance.cluster.api_tokens import digest
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import InviteMember, IssueToken, UseToken
+from appliance.cluster.config import stored_policy
 from appliance.cluster.records import JoinToken, Order
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
@@ -27,6 +28,7 @@ from appliance.config.model import NodeConfig
 from appliance.frozen import replace
 from appliance.ha.admission.members import check_replacement
 from appliance.ha.leader.raft_membership import awaits_copy
+from appliance.ha.model import protections
 from appliance.ha.model.checks import first_failed
 from appliance.ha.model.replicas import Replicas
 from appliance.node.membership.join_token import INCOMPLETE, JoinTicket
@@ -284,6 +286,7 @@ class JoinServer:
         if asked.role not in {"", role}:
             raise JoinError(f"its role is {asked.role}, but the token is for role {role}; correct node.yml and retry")
         self._check_address(asked)
+        _check_protections(state, asked, role)
         # Using the token already locks out a removed member whose vote Raft still needs.
         self._check_replacement(asked)
         if revocation(state, asked.key) is not None:
@@ -382,3 +385,15 @@ def _applied(outcome: Outcome, what: str) -> None:
             raise JoinError(f"{what}: {reason}")
         case _:
             raise JoinError(f"{what} (outcome unknown): {outcome.reason}; try again ({INCOMPLETE})")
+
+
+def _check_protections(state: ClusterState, asked: Join, role: NodeRole) -> None:
+    """Judge only the joining host, so that a lost host can be replaced whatever the others lack."""
+    if asked.host is None or not state.initialised:
+        return
+    host = replace(asked.host, commit_wait=None) if role is NodeRole.WITNESS else asked.host
+    cluster = protections.Subject(state, stored_policy(state.config), state.config.document)
+    for gap in protections.missing(cluster, [host]):
+        if gap.member:
+            fix = gap.protection.fix.format(member=gap.member)
+            raise JoinError(f"{gap.risk}; {fix if gap.protection.key == 'commit_wait' else gap.remedy}")

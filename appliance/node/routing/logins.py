@@ -13,12 +13,6 @@ ORDER BY 1
 """
 _IDENTIFIER = "SELECT system_identifier FROM pg_control_system()"
 _ROLE_SETTINGS = "SELECT sum(hashtext(s::text)) FROM pg_db_role_setting s"
-_NEEDS_CHECK_INTERVAL = """
-SELECT CASE WHEN current_setting('appliance.session_module', true) IS NOT NULL
-  AND coalesce(current_setting('appliance.session_module_revision', true), '1') IN ('1', '2')
-THEN (SELECT source = 'default' FROM pg_settings WHERE name = $1) AND NOT EXISTS (
-  SELECT FROM pg_db_role_setting, unnest(setconfig) AS setting WHERE starts_with(setting, $1 || '=')) END
-"""
 
 
 def read_verifiers(monitor: Monitor, system_identifier: str = "") -> dict[str, str]:
@@ -35,9 +29,3 @@ def read_verifiers(monitor: Monitor, system_identifier: str = "") -> dict[str, s
 def read_settings_digest(monitor: Monitor) -> str:
     """Return a value that changes with ALTER ROLE SET and ALTER DATABASE SET. Raises PostgresError."""
     return monitor.execute(_ROLE_SETTINGS, limit_s=COMMAND_LIMIT_S)[0][0] or ""
-
-
-def read_needs_check_interval(monitor: Monitor) -> bool:
-    """Return the value for `Sessions.needs_check_interval`. Raises PostgresError."""
-    rows = monitor.execute(_NEEDS_CHECK_INTERVAL, ["client_connection_check_interval"], limit_s=COMMAND_LIMIT_S)
-    return rows[0][0] == "t"

@@ -1,33 +1,47 @@
 """Read the operator's `[databases]` entries of a member's PgBouncer. No command of PgBouncer shows a connect_query."""
 
+import os
 import re
 from collections.abc import Iterator
 from pathlib import Path
 
-_ENTRY = re.compile(r"""("(?:[^"]|"")+"|'(?:[^']|'')+'|[\w.-]+)\s*=(.*)""")
-_DEFAULT_ENTRY = re.compile(r"\*\s*=")
+_ENTRY = re.compile(r"""("(?:[^"]|"")+"|'(?:[^']|'')+'|[\w.-]+|\*)\s*=(.*)""")
 _POOL_MODE = re.compile(r"(?:^|\s)pool_mode\s*=\s*'?(\w+)")
+_DBNAME = re.compile(r"(?:^|\s)dbname\s*=\s*(?:'((?:[^']|'')*)'|(\S+))")
 _DEEPEST_INCLUDE = 10
 
 
-def named_entries(conffile: Path) -> dict[str, str]:
-    """Return the text of each entry but `*`, by its name."""
+def own_entries(conffile: Path, nodes_file: Path) -> dict[str, str] | None:
+    """Return the text of each entry by its name, without the node's own. None if the file cannot be read."""
+    if not os.access(conffile, os.R_OK):  # PgBouncer may run in another mount namespace
+        return None
+    nodes_lines = set(_lines(nodes_file, _DEEPEST_INCLUDE))
     entries = {}
-    section = ""
-    for line in _lines(conffile, 0):
-        if line.startswith("["):
-            section = line[1:].partition("]")[0]
-        elif section == "databases" and (entry := _ENTRY.fullmatch(line)):
+    for section, line in _by_section(conffile):
+        if section == "databases" and line not in nodes_lines and (entry := _ENTRY.fullmatch(line)):
             entries[entry[1].strip("\"'")] = entry[2]
     return entries
 
 
-def has_default_entry(conffile: Path) -> bool:
-    """Return whether the operator has a `*` entry. The node's own is in an included file."""
-    in_main_file = {line for line in _lines(conffile, _DEEPEST_INCLUDE) if _DEFAULT_ENTRY.match(line)}
-    # A set, because the node's file can be included twice.
-    in_all_files = {line for line in _lines(conffile, 0) if _DEFAULT_ENTRY.match(line)}
-    return bool(in_main_file) or len(in_all_files) > 1
+def aliases(conffile: Path, nodes_file: Path) -> dict[str, str]:
+    """Return the dbname of each entry that has one."""
+    found = {name: _DBNAME.search(entry) for name, entry in (own_entries(conffile, nodes_file) or {}).items()}
+    return {name: match[2] or match[1].replace("''", "'") for name, match in found.items() if match}
+
+
+def global_pool_mode(conffile: Path) -> str:
+    """Return the pool_mode that the file sets for all entries; empty if it leaves PgBouncer's default."""
+    modes = [pool_mode(line) for section, line in _by_section(conffile) if section == "pgbouncer"]
+    return next(filter(None, reversed(modes)), "")
+
+
+def _by_section(conffile: Path) -> Iterator[tuple[str, str]]:
+    section = ""
+    for line in _lines(conffile, 0):
+        if line.startswith("["):
+            section = line[1:].partition("]")[0]
+        elif not line.startswith((";", "#")):
+            yield section, line
 
 
 def pool_mode(entry: str) -> str:
@@ -39,7 +53,7 @@ def pool_mode(entry: str) -> str:
 def _lines(file: Path, depth: int) -> Iterator[str]:
     try:
         text = file.read_text(encoding="utf-8", errors="replace")
-    except OSError:  # PgBouncer may run in another mount namespace
+    except OSError:
         return
     for line in map(str.strip, text.splitlines()):
         if not line.startswith("%include"):

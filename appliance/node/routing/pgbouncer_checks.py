@@ -8,7 +8,8 @@ from typing import assert_never
 
 from appliance.node.routing.console import Console
 from appliance.node.routing.pgbouncer_updates import LISTS_VALID_DAYS, Update, update_for
-from appliance.node.routing.pgbouncer_version import PREPARED_STATEMENTS, Version, parse_version, why_untested
+from appliance.node.routing.pgbouncer_version import Version, parse_version, why_untested
+from appliance.node.routing.sessions import POOLS_SINCE
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import HostCheck
 
@@ -33,9 +34,9 @@ def evaluate(banner: str, settings: Mapping[str, str], update: Update) -> Iterat
         return
     name, version = f"PgBouncer {found[0]}", tuple(map(int, found.groups()))
     yield from _untested(version)
-    if settings.get("pool_mode") != "session" and settings.get("max_prepared_statements", "0") == "0":
+    if version >= POOLS_SINCE and settings.get("max_prepared_statements", "0") == "0":
         detail = f"{name} does not track prepared statements, so drivers that use them get errors"
-        fix = "set max_prepared_statements = 200 in pgbouncer.ini" if version >= (1, 21) else "install 1.21 or newer"
+        fix = "set max_prepared_statements = 200 in pgbouncer.ini"
         yield HostCheck("host.pgbouncer_prepared", False, detail, f"{fix}, or turn them off in the driver", advice=True)
     accepted = settings.get("ignore_startup_parameters", "") + settings.get("track_extra_parameters", "")
     if "extra_float_digits" not in accepted.lower():
@@ -52,10 +53,6 @@ def router_checks(pgbouncer: str, update: str) -> Iterator[HostCheck]:
         return
     name = f"PgBouncer {pgbouncer}"
     yield from _untested(version)
-    if version < PREPARED_STATEMENTS:
-        detail = f"{name} does not track prepared statements, so drivers that use them get errors"
-        remedy = "install 1.21 or newer or use the router's image, or turn them off in the driver"
-        yield HostCheck("host.pgbouncer_prepared", False, detail, remedy, advice=True)
     known = Update(update) if update in list(Update) else Update.UNKNOWN
     yield _update_check(name, known, _RESTART_ROUTER)
 

@@ -13,14 +13,17 @@ from threading import Event, Lock, Thread
 from appliance.cluster.addresses import is_host, join_address, split_address
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
+from appliance.ha.model.host_setup import PoolerHba
 from appliance.ha.model.pooled_clients import FullPool
+from appliance.ha.model.pooler_rules import pooler_rules
 from appliance.ha.model.session_module import ALL_DATABASES, migrated
 from appliance.node.routing import upkeep
 from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Row, Target, quoted
 from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, Control, address_of, backends, resolve
-from appliance.node.routing.logins import read_needs_check_interval, read_settings_digest, read_verifiers
+from appliance.node.routing.logins import read_settings_digest, read_verifiers
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
+from appliance.node.routing.own_entries import aliases
 from appliance.node.routing.pooler_sessions import PoolerSessions
 from appliance.node.routing.sessions import Sessions, marks
 from appliance.node.routing.targets import NOWHERE, Destination
@@ -28,10 +31,11 @@ from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.ssl import Certificate
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
-from appliance.postgres.util.files import read_text, write_if_changed
+from appliance.postgres.util.files import write_if_changed
 from appliance.words import escaped
 
 DATABASES, USERS, LISTEN = "databases.ini", "users.txt", "listen.ini"
+RULES = "hba.conf"
 LOOK_S = 2.0
 SETTLE_S = 0.5
 """Time for PgBouncer to open its server connections after a command that closed them."""
@@ -58,7 +62,6 @@ class Pooler:
         self.system_identifier: str | None = None
         """the cluster's; None until the control loop has passed it on"""
         self._role_settings = ""
-        self._needs_check_interval = False
         self._loaded: object = None
         self._elsewhere: set[tuple[str, Target]] = set()
         """Databases that pointed elsewhere even after a reload: the operator's own entries."""
@@ -80,13 +83,15 @@ class Pooler:
         self.tls_problem = _OTHER_TLS_FILES if self._tls is not None and self._tls.linked_ca is not None else ""
         """why PgBouncer is not known to use the files that follow tls.server_ca"""
         self._directory.mkdir(mode=0o700, exist_ok=True)
-        for name in (DATABASES, USERS, LISTEN):  # PgBouncer does not start without them
+        for name in (DATABASES, USERS, LISTEN, RULES):  # PgBouncer does not start without them
             (self._directory / name).touch()
         self.drain_timeout_s = self._section.drain_timeout
         self._old_logins = OldLogins(self._console)
         self._upkeep = upkeep.Upkeep(self._console)
-        written = (read_text(self._directory / name) or "" for name in (LISTEN, DATABASES))
-        self._sessions = PoolerSessions(self._console, *written)
+        self._sessions = PoolerSessions(self._console, self._directory / LISTEN, self._directory / DATABASES)
+        self.hba: tuple[str, ...] = ()
+        """the primary's pg_hba rules; the control loop sets them before the first destination"""
+        self.rules: PoolerHba = "ours"
         self.thread = Thread(target=self._work, name="pooler", daemon=True)
         self.thread.start()
 
@@ -102,12 +107,8 @@ class Pooler:
         return self._console.paused
 
     @property
-    def session_limit(self) -> str:
-        return self._sessions.limit
-
-    @property
-    def protects_sessions(self) -> bool:
-        return self._sessions.protects
+    def why_not_pooled(self) -> str:
+        return self._sessions.not_pooled
 
     @property
     def why_closed(self) -> str:
@@ -272,23 +273,26 @@ class Pooler:
         with suppress(PostgresError):
             self._users = read_verifiers(self._monitor, self.system_identifier)
             self._role_settings = read_settings_digest(self._monitor)
-            self._needs_check_interval = read_needs_check_interval(self._monitor)
 
     def _point_at(self, wanted: Destination, settings_version: str) -> None:
         target = split_address(wanted.address)
         if not is_host(target[0]):  # releases before 0.3.0 announce any text
             raise OSError(f"the primary's host {target[0]!r} is invalid; correct postgresql.advertise in its node.yml")
-        self._write_entry(target, replace(wanted.sessions, needs_check_interval=self._needs_check_interval))
+        self._write_entry(target, wanted.sessions)
         if self._unlimited and self._console.timer is None and time.monotonic() > self._settled_s:
             self._unlimited, self._loaded = False, None
         if self._users is not None:
             write_if_changed(self._directory / USERS, auth_file(self._users, self._directory / USERS))
+        conffile = Path(self._console.setting("conffile"))
+        rules = pooler_rules(self.hba, aliases(conffile, self._directory / DATABASES)).lines
+        write_if_changed(self._directory / RULES, "".join(f"{line}\n" for line in rules))
         tls = self._tls
         certificate = None if tls is None else Certificate.found(tls.ca, tls.cert, tls.key)
-        files = (target, self._users, certificate, self._sessions.settings, self._old_logins.keeps_servers)
+        files = (target, self._users, rules, certificate, self._sessions.settings, self._old_logins.keeps_servers)
         self._console.run("SHOW VERSION")
         self._check_tls_files()
-        if not self._listen("*" if self._sessions.may_listen else ""):
+        self._check_rules()
+        if not self._listen("" if self._sessions.closed else "*"):
             return
         databases = self._console.databases()
         if files != self._loaded or not _pointing_elsewhere(databases, target) <= self._elsewhere:
@@ -318,17 +322,25 @@ class Pooler:
         self._end_abandoned_pause(databases)
         _require_open(databases, target)
 
+    def _check_rules(self) -> None:
+        running = self._console.settings()
+        if running["auth_type"] != "hba":
+            self.rules = "none"
+        else:
+            self.rules = "ours" if running["auth_hba_file"] == str(self._directory / RULES) else "own"
+
     def _check_tls_files(self) -> None:
         if self.tls_problem and self._tls is not None:
             in_force = [self._console.setting(name) for name in ("client_tls_cert_file", "server_tls_ca_file")]
             if in_force == [str(self._tls.cert), str(self._tls.ca)]:
                 self.tls_problem = ""
 
-    def _write_entry(self, target: Target, offered: Sessions) -> None:
+    def _write_entry(self, target: Target, offered: Sessions | None) -> None:
         with suppress(PostgresUnreachable):  # PgBouncer needs the files even while it is down
-            self._sessions.choose(offered)
+            if offered is not None or not self._sessions.connect_option:
+                self._sessions.choose(offered or Sessions())
             self._old_logins.observe(self._users or {})
-        entry = f"* = host={target[0]} port={target[1]}{self._sessions.connect_option}"
+        entry = f"* = host={target[0]} port={target[1]}{self._sessions.entry_options}"
         if write_if_changed(self._directory / DATABASES, f"[databases]\n{entry}\n"):
             self._loaded = None
 

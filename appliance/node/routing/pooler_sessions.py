@@ -1,126 +1,106 @@
-"""Choose the session settings of a member's PgBouncer, whose main file belongs to the operator."""
+"""Choose the pool mode and session settings of a member's PgBouncer, whose main file belongs to the operator."""
 
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
-from appliance.frozen import replace
 from appliance.node.routing import own_entries, sessions
 from appliance.node.routing.console import Console
 from appliance.node.routing.pgbouncer_version import parse_version
 from appliance.node.routing.sessions import RESET_QUERY, RESET_SETTINGS, SESSION_RESET_QUERY, Sessions
 from appliance.words import escaped
 
-_WEAKENS = "so a pooled client can even weaken another's commits"
 _SHARED_MODES = frozenset({"transaction", "statement"})
-_MIXED = "PgBouncer has mixed pool modes"
 _MOST_NAMES = 3
 
 
 class PoolerSessions:
-    def __init__(self, console: Console, listen_file: str, databases_file: str) -> None:
-        """Start from the texts that an earlier node process has written, because PgBouncer may be down."""
+    def __init__(self, console: Console, listen_file: Path, databases_file: Path) -> None:
+        """Start from what an earlier node process has written, because PgBouncer may be down."""
         self._console = console
-        self.settings = listen_file.partition("\n")[2]
+        self._databases_file = databases_file
+        self.settings = listen_file.read_text("utf-8").partition("\n")[2]
         """for the [pgbouncer] section"""
-        _, keyword, query = databases_file.rstrip().partition(" connect_query=")
+        entry = databases_file.read_text("utf-8").rstrip()
+        _, keyword, query = entry.partition(" connect_query=")
         self.connect_option = keyword + query
+        self.pool_mode = own_entries.pool_mode(entry)
+        """of the node's entry; empty: PgBouncer's global mode"""
         self.needs_restart = False
-        self.limit = ""
-        """why this PgBouncer cannot keep sessions apart even with the module"""
+        self.not_pooled = ""
+        """why each client gets its own server connection"""
         self.closed = ""
-        """why it refuses its clients"""
-        self.may_listen = True
-        """False if only a closed port can refuse them"""
+        """why its port is closed: the operator's settings would mix the clients' sessions"""
         self._has_own_reset_query = False
 
     @property
-    def protects(self) -> bool:
-        return sessions.has_protected(self.connect_option) and sessions.marks(self.connect_option)
+    def entry_options(self) -> str:
+        mode = f" pool_mode={self.pool_mode}" if self.pool_mode else ""
+        return mode + self.connect_option
 
     def choose(self, offered: Sessions) -> None:
         """Raises PostgresError."""
         version = parse_version(self._console.run("SHOW VERSION")[0]["version"])
         running = self._console.settings()
         users = {row["name"]: row["pool_mode"] for row in self._console.run("SHOW USERS") if row["pool_mode"]}
-        self._choose_default_entry(offered, version, running, users)
-        if offered.mode != "off" and (names := self._unprotected_entries(running, users)):
-            self.limit = "; ".join(filter(None, (self.limit, f"pgbouncer.ini has its own entry for {_listed(names)}")))
-
-    def _unprotected_entries(self, running: Mapping[str, str], users: Mapping[str, str]) -> list[str]:
-        """Return the operator's entries that share server connections without the connect_query of the `*` entry."""
-        marker = sessions.marker_in(self.connect_option)
-        names = []
-        for name, entry in own_entries.named_entries(Path(running.get("conffile", ""))).items():
-            modes = {own_entries.pool_mode(entry) or running["pool_mode"], *users.values()}
-            is_protected = sessions.has_protected(entry) and sessions.marks(entry)
-            is_current = sessions.marker_in(entry) == marker or bool(self.closed)
-            if modes & _SHARED_MODES and not (is_protected and is_current):
-                names.append(name)
-        return names
-
-    def _choose_default_entry(
-        self, offered: Sessions, version: tuple[int, ...], running: Mapping[str, str], users: Mapping[str, str]
-    ) -> None:
+        conffile = Path(running.get("conffile", ""))
         tracked = sessions.parameter_names(running.get("track_extra_parameters", ""))
-        modes = {running["pool_mode"], *users.values()}
-        is_shared = bool(modes & _SHARED_MODES)
-        has_session_users = is_shared and "session" in modes
-        has_own_entry = own_entries.has_default_entry(Path(running.get("conffile", "")))
 
-        offered = replace(offered, was_protected=offered.mode != "off" and sessions.has_protected(self.connect_option))
-        self.closed = sessions.why_closed(version, tracked, offered) if is_shared else ""
-        if is_shared and offered.was_protected and has_session_users:
-            self.closed = _MIXED
-        if is_shared and has_own_entry and (self.closed or offered.was_protected):
-            self.closed = "pgbouncer.ini has its own * entry"
-        self.may_listen = not (self.closed and has_own_entry)
-        if self.closed:  # the settings stay, so that it needs no restart to serve clients again
-            self._close(offered, [name for name, mode in users.items() if mode != running["pool_mode"]])
-            return
+        wants_sessions = own_entries.global_pool_mode(conffile) == "session"
+        self.not_pooled = "" if wants_sessions else _why_not_pooled(version, tracked, offered, users)
+        is_pooled = not wants_sessions and not self.not_pooled
+        mode = "transaction" if is_pooled else "session"
+        # After a mere reload, a connected client would go on without its session's state.
+        self.needs_restart |= bool(self.connect_option) and mode != (self.pool_mode or running["pool_mode"])
+        self.pool_mode = mode
+        self.connect_option = (
+            sessions.connect_option(version, tracked, offered) if is_pooled else sessions.session_option(offered)
+        )
+        self.closed = "" if offered.mode == "off" else self._why_closed(conffile, running["pool_mode"], users)
 
-        for_sessions = sessions.session_option(offered)
-        if has_session_users or has_own_entry or not is_shared:  # the module would refuse what their sessions may do
-            offered = Sessions()
-        # With mixed pool modes, the drain of sessions would also disconnect pooled clients.
-        self.connect_option = sessions.connect_option(version, tracked, offered) if is_shared else for_sessions
-        self.limit = sessions.why_not_carried(version, tracked) if is_shared else ""
-
+        in_use = offered if is_pooled else Sessions()
         # A list in the main file stays in force after a restart, so only the node's own list justifies one.
-        if "track_extra_parameters" in self.settings and sessions.drops_startup_parameters(version, tracked, offered):
+        if "track_extra_parameters" in self.settings and sessions.drops_startup_parameters(version, tracked, in_use):
             self.needs_restart = True
-        wanted = sessions.tracked_parameters(version, has_module=not offered.why_unprotected)
+        wanted = sessions.tracked_parameters(version, has_module=in_use.uses_module)
         is_printed = wanted == sessions.tracked_parameters(version, has_module=False)
         self.settings = "" if is_printed else sessions.tracking_line(wanted)
+        if not in_use.uses_module:
+            self.settings += self._reset_settings(running, is_pooled=is_pooled and "session" not in users.values())
 
-        if has_session_users:
-            self.limit = f"a PgBouncer user has pool_mode session, {_WEAKENS}"
-        elif is_shared and (self.limit or offered.why_unprotected):
-            self.limit = "pgbouncer.ini has its own * entry" if has_own_entry else self.limit
-            self._protect_commits()
+    def _why_closed(self, conffile: Path, global_mode: str, users: Mapping[str, str]) -> str:
+        """Find the operator's settings with which clients would share connections that the module does not protect."""
+        is_protected = sessions.has_protected(self.connect_option)
+        shared_users = [name for name, mode in users.items() if mode in _SHARED_MODES]
+        if shared_users and not is_protected:
+            return f"pgbouncer.ini sets a pool_mode for the user {_listed(shared_users)}"
+        entries = own_entries.own_entries(conffile, self._databases_file)
+        if entries is None:
+            is_shared = shared_users or global_mode in _SHARED_MODES
+            return f"the node cannot read {conffile}, which sets a pool_mode" if is_shared else ""
+        names = [
+            name
+            for name, entry in entries.items()
+            if (shared_users or (own_entries.pool_mode(entry) or global_mode) in _SHARED_MODES)
+            and not (is_protected and sessions.has_protected(entry) and self._has_current_marker(entry))
+        ]
+        return f"pgbouncer.ini pools its own entry for {_listed(names)} by transaction" if names else ""
 
-        has_module = offered.has_module and sessions.marks(self.connect_option)
-        if not has_module and RESET_SETTINGS not in self.settings:
-            has_sessions = has_session_users or not is_shared or self._has_session_mode("DATABASES")
-            if has_sessions and running.get("server_reset_query") in {"DISCARD ALL", SESSION_RESET_QUERY}:
-                self.settings += f"server_reset_query = {SESSION_RESET_QUERY}\n"
+    def _has_current_marker(self, entry: str) -> bool:
+        return sessions.marker_in(entry) == sessions.marker_in(self.connect_option)
 
-    def _close(self, offered: Sessions, users_with_other_mode: Collection[str]) -> None:
-        advice = "use the session port" if offered.refuses_pooled else "see appliance status"
-        self.connect_option = sessions.closing_option(self.closed, offered, advice)
-        if self.closed == _MIXED:
-            self.closed += f" (user {_listed(users_with_other_mode)})"
-        self.limit = ""
+    def _reset_settings(self, running: Mapping[str, str], *, is_pooled: bool) -> str:
+        """Choose what a connection without the module runs between two clients. An operator's own query stays."""
+        has_sessions = not is_pooled or self._has_session_database()
+        if not has_sessions:
+            return "" if self._has_own_reset_query else RESET_SETTINGS
+        is_ours = running.get("server_reset_query") in {"DISCARD ALL", SESSION_RESET_QUERY, RESET_QUERY}
+        return f"server_reset_query = {SESSION_RESET_QUERY}\n" if is_ours else ""
 
-    def _protect_commits(self) -> None:
-        if self._has_own_reset_query:
-            self.limit = f"pgbouncer.ini has its own server_reset_query, {_WEAKENS}"
-        elif self._has_session_mode("DATABASES"):  # its sessions need PgBouncer's own reset query
-            self.limit = f"a PgBouncer database has pool_mode session, {_WEAKENS}"
-        else:
-            self.settings += RESET_SETTINGS
-
-    def _has_session_mode(self, table: str) -> bool:
-        return any(row["pool_mode"] == "session" for row in self._console.run(f"SHOW {table}"))
+    def _has_session_database(self) -> bool:
+        conffile = Path(self._console.setting("conffile"))
+        entries = own_entries.own_entries(conffile, self._databases_file) or {}
+        default = own_entries.global_pool_mode(conffile) or "session"
+        return any((own_entries.pool_mode(entry) or default) == "session" for entry in entries.values())
 
     def is_overruled(self) -> bool:
         """Call this after a reload. An operator's reset query, such as DISCARD ALL, must not end each transaction."""
@@ -130,6 +110,16 @@ class PoolerSessions:
         in_force = running["server_reset_query"] == RESET_QUERY and running["server_reset_query_always"] == "1"
         self._has_own_reset_query = not in_force
         return not in_force
+
+
+def _why_not_pooled(
+    version: tuple[int, ...], tracked: Collection[str], offered: Sessions, users: Mapping[str, str]
+) -> str:
+    """The module cannot tell a user's sessions from the pooled clients of the same entry."""
+    with_sessions = [name for name, mode in users.items() if mode == "session"]
+    if with_sessions and offered.mode != "off":
+        return f"pgbouncer.ini sets a pool_mode for the user {_listed(with_sessions)}"
+    return sessions.why_not_pooled(version, tracked, offered)
 
 
 def _listed(names: Collection[str]) -> str:

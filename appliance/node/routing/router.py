@@ -69,6 +69,7 @@ class Router:
         self._heard = tuple(name for name, seen in heard if seen.report.has_pooler or self._pooler is not None)
         if self._pooler is not None:
             self._pooler.system_identifier = shown.state.system_identifier or None
+            self._pooler.hba = shown.policy.hba_of(in_recovery=False)
             if self._pooler.paused and targets.primary_progresses(present):
                 self._pooler.note_progress()
             cut_off = targets.is_cut_off(present, now_s - self._began_s)
@@ -120,8 +121,8 @@ class Router:
     def amend(self, report: Report) -> Report:
         if self._pooler is not None:
             pooler = self._pooler
-            report = replace(report, has_pooler=True, pooler_limit=pooler.session_limit, full_pools=pooler.full_pools)
-            report = replace(report, pooler_protects=pooler.protects_sessions, pooler_closed=pooler.why_closed)
+            report = replace(report, has_pooler=True, pooler_limit=pooler.why_not_pooled, full_pools=pooler.full_pools)
+            report = replace(report, pooler_hba=pooler.rules, pooler_closed=pooler.why_closed)
         return replace(report, addresses=self._addresses, routing_problem=self._problem)
 
     def drained(self, state: ClusterState) -> bool:

@@ -15,7 +15,6 @@ from appliance.frozen import frozen
 from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.lag import LAG_LIMIT_S
 from appliance.ha.model.session_module import SessionModuleSeen
-from appliance.ha.model.session_protection import requires_module
 from appliance.node.routing.sessions import Sessions, marker_mode
 from appliance.status.current import CurrentStatus
 
@@ -26,7 +25,8 @@ class Destination:
     address: str
     """host:port of PostgreSQL"""
     refuses_writes: bool = False
-    sessions: Sessions = Sessions()
+    sessions: Sessions | None = None
+    """None: unknown; a guess could change the pool mode, which disconnects the clients"""
     migrations: Mapping[str, int] = field(default_factory=dict, hash=False)
     """see `SessionModuleSeen.changes_by_database`"""
 
@@ -132,16 +132,14 @@ def destination(present: CurrentStatus) -> Destination | None:
     if seen.report.gate:
         return None
     module = seen.report.session_module
-    sessions = sessions_offered(present, module)
+    sessions = None if module is None else sessions_offered(present, module)
     migrations = {} if module is None else module.changes_by_database
     return Destination(held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions, migrations)
 
 
-def sessions_offered(present: CurrentStatus, module: SessionModuleSeen | None) -> Sessions:
-    """Describe a server to a pooler. If a required module is unknown, the server connections check for it."""
-    required = requires_module(present.state, present.policy, present.published.reports)
-    has_module = required if module is None else module.loaded
-    return Sessions(marker_mode(present.policy.pooled_sessions), has_module, required=required)
+def sessions_offered(present: CurrentStatus, module: SessionModuleSeen) -> Sessions:
+    """Describe a server to a pooler."""
+    return Sessions(marker_mode(present.policy.pooled_sessions), has_module=module.pins)
 
 
 def primary_progresses(present: CurrentStatus) -> bool:

@@ -13,9 +13,10 @@ from appliance.cluster.json_values import from_json, shallow_json
 from appliance.cluster.values import NodeRole
 from appliance.features.registry import MESSAGES
 from appliance.frozen import frozen
+from appliance.ha.model.protections import Host
 from appliance.ha.model.reports import ClockReading, Report, ReportSeen
 from appliance.status.audit import AskAudit, Audit
-from appliance.status.local_server import AskOverrides, AskServerLog
+from appliance.status.local_server import AskChecks, AskOverrides, AskServerLog
 from appliance.status.snapshot import LogLine, OperatorAnswer, OperatorRequest
 
 
@@ -173,6 +174,8 @@ class Join:
     """it has a valid one for this key, so it can join although no member has the CA key"""
     role: str = ""
     """the role in its node.yml; empty if it has no such file yet, or before 0.6.0"""
+    host: Host | None = None
+    """its part of the protections; None before 0.7.0"""
 
 
 @frozen
@@ -266,6 +269,7 @@ KINDS: Mapping[str, type] = {
         LogAnswer,
         AskServerLog,
         AskOverrides,
+        AskChecks,
         AskAudit,
         Audit,
         AskCredentials,

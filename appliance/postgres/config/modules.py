@@ -20,6 +20,7 @@ from appliance.postgres.util.subprocesses import run
 COMMIT_WAIT = "commit_wait"
 SESSIONS = "sessions"
 """A module has the name of the feature that holds its source and its trial."""
+TITLES = {COMMIT_WAIT: "commit wait module", SESSIONS: "session module"}
 COMMIT_WAIT_PARAMETER = "appliance.interruptible_commit"
 """pg_settings lists it only while the module is loaded."""
 SESSIONS_PARAMETER = "appliance.session_module"
@@ -29,7 +30,7 @@ SESSIONS_REVISION = 3
 VARIABLE = "APPLIANCE_COMMIT_WAIT_DIR"
 UNLOADABLE_PATH = re.compile(r"[\s:$]")
 """LD_PRELOAD has no way to quote these characters."""
-_PACKAGED = Path(sys.prefix, "lib", "pg-appliance")
+PACKAGED = Path(sys.prefix, "lib", "pg-appliance")
 _LOAD_LIMIT_S, _TRIAL_LIMIT_S = 2.0, 300.0
 _CHECK_MODE_SINCE = 15
 
@@ -41,14 +42,14 @@ def module_path(name: str, major: int, directory: Path | None = None) -> Path:
 
 def find_module(name: str, major: int) -> Path | None:
     """Prefer the host's own build, unless an upgraded package has brought a later revision."""
-    found = [path for path in (module_path(name, major), module_path(name, major, _PACKAGED)) if os.path.exists(path)]
+    found = [path for path in (module_path(name, major), module_path(name, major, PACKAGED)) if os.path.exists(path)]
     return max(found, key=revision_of, default=None)
 
 
 def revision_of(module: Path) -> int:
-    """Read the revision of a session module without loading it. Any other file has revision 1."""
+    """Read the revision of a module without loading it. A file that names none has revision 1."""
     try:
-        found = re.search(rb"session module revision (\d{1,4})\.", module.read_bytes())
+        found = re.search(rb" module revision (\d{1,4})\.", module.read_bytes())
     except OSError:
         return 1  # its fingerprint reports the error
     return int(found[1]) if found else 1
@@ -115,3 +116,16 @@ def check_works(binaries: Binaries, module: Path) -> None:
     argv = [sys.executable, "-P", "-m", trial, str(binaries.directory), str(module)]
     if problem := run(argv, limit_s=_TRIAL_LIMIT_S).strip():
         raise PostgresError(problem)
+
+
+def why_unusable(name: str, binaries: Binaries) -> str:
+    """Return why this PostgreSQL could not use the installed module; empty if it could. May run its trial."""
+    module = find_module(name, binaries.major)
+    if module is None:
+        return f"the {TITLES[name]} is not installed for PostgreSQL {binaries.major}"
+    try:
+        if fingerprint(binaries, module) not in build_record(module):
+            check_works(binaries, module)
+    except (OSError, PostgresError) as error:
+        return f"{module} has failed its trial: {error}"
+    return ""

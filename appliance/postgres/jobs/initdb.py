@@ -184,6 +184,8 @@ def _statements(spec: Initialise) -> Iterator[str]:
 
 
 def _application(spec: Initialise) -> Iterator[str]:
+    if not spec.restore:  # new databases are copies of it, and a session there prevents their creation
+        yield "REVOKE ALL ON DATABASE template1 FROM public"
     if not spec.application_role:
         return
     if spec.credentials.application is None:
@@ -194,7 +196,10 @@ def _application(spec: Initialise) -> Iterator[str]:
     verb = "ALTER" if spec.restore else "CREATE"
     yield f"{verb} ROLE {role} LOGIN PASSWORD '{verifier(spec.credentials.application)}'"
     if spec.application_database and not spec.restore:
-        yield f"CREATE DATABASE {_identifier(spec.application_database)} OWNER {role}"
+        database = _identifier(spec.application_database)
+        yield f"CREATE DATABASE {database} OWNER {role}"
+        yield f"REVOKE ALL ON DATABASE {database} FROM public"
+        yield f"GRANT CONNECT, TEMPORARY ON DATABASE {database} TO pg_monitor"
 
 
 def _identifier(name: str) -> str:

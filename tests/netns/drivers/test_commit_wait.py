@@ -15,7 +15,7 @@ from tests.harness.cluster import Cluster
 from tests.harness.network import CLIENT, Network
 from tests.harness.routes import POOLER_PORT
 from tests.netns.drivers.programs import java
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 from tests.suite import servers
 
 SERVERS = [find(Path(each) if each else None) for each in os.environ.get(servers.VARIABLE, "").split(":")]
@@ -91,7 +91,7 @@ def test_r5b_what_clients_were_told_or_have_read_survives(server, setting):
         cluster.start()
         cluster.bootstrap()
         for node in cluster:
-            text, enter = node.command("config", "pgbouncer").stdout, network.enter(node.name)
+            text, enter = printed(node), network.enter(node.name)
             stack.callback(Bouncer(node.directory / "pgbouncer", POOLER_PORT, text, enter).stop)
         (old := cluster.wait_whole()).sql("CREATE TABLE t (name text PRIMARY KEY)")
         cluster.lead(old)  # the next Raft leader must know of the module too

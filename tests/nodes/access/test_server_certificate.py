@@ -15,7 +15,7 @@ from tests.harness.operating import do
 from tests.harness.places import free_ports
 from tests.harness.router import Router
 from tests.nodes.access.clients import https, logs_in, presented, tls_of
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 
 pytestmark = pytest.mark.timeout(400)
 
@@ -38,7 +38,7 @@ def test_a_running_cluster_gets_a_company_certificate_and_outlives_it():
         cluster.bootstrap()
 
         def start_pooler():
-            return Bouncer(first.directory / "pgbouncer", port, first.command("config", "pgbouncer").stdout)
+            return Bouncer(first.directory / "pgbouncer", port, printed(first))
 
         def ports():
             http = presented(first.place.host, first.place.http_port, postgres=False)

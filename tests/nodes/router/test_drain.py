@@ -135,7 +135,7 @@ def test_no_transaction_is_cut_on_any_port(own, router, work):
 
 def test_the_session_port_of_a_pgbouncer_that_carries_no_settings_is_drained(own):
     earlier = timeouts(own)
-    with Router(own) as installed:
+    with Router(own, pgbouncer="pgbouncer") as installed:
         with Outcomes(installed.dsn("sessions"), longest_s=1.0) as sessions:
             switchover(own)
         installed.end()

@@ -2,9 +2,8 @@
 
 import shutil
 import signal
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
 
-import psycopg
 import pytest
 from psycopg.conninfo import make_conninfo
 
@@ -12,35 +11,18 @@ from appliance.node.routing.sessions import has_protected
 from appliance.postgres.config.modules import VARIABLE
 from tests.harness import commit_wait
 from tests.harness.cluster import Cluster
+from tests.harness.findings import await_finding
 from tests.harness.operating import do
 from tests.harness.places import free_ports
+from tests.harness.protections import TENANTS, tenants_outcome
 from tests.harness.router import Router, address
 from tests.postgres.instance.bouncer import Bouncer
 from tests.suite.debian import stable_pgbouncer
 
 pytestmark = pytest.mark.timeout(500)
-CLOSED = "PostgreSQL lacks the session module; use the session port"
-SCHEMA = "CREATE TABLE owned AS SELECT tenant::text FROM generate_series(1, 3) tenant"
-OWN_ROWS = "SELECT tenant FROM owned WHERE tenant = current_setting('app.tenant', true)"
 
 
-def outcome(dsn):
-    """Return "own rows", or the error of a tenant. Another tenant's row fails the test."""
-    with ExitStack() as stack:
-        try:
-            options = {"autocommit": True, "connect_timeout": 10, "prepare_threshold": None}
-            clients = {tenant: stack.enter_context(closing(psycopg.connect(dsn, **options))) for tenant in "123"}
-            for tenant, client in clients.items():
-                client.execute(f"SET app.tenant = '{tenant}'")
-            rows = {tenant: client.execute(OWN_ROWS).fetchall() for tenant, client in clients.items()}
-        except psycopg.Error as error:
-            return str(error)
-    if rows != {tenant: [(tenant,)] for tenant in "123"}:
-        pytest.fail(f"tenants have got other rows: {rows}")
-    return "own rows"
-
-
-def test_a_typo_keeps_the_module_and_a_member_without_it_gets_no_pooled_clients(monkeypatch):
+def test_a_typo_keeps_the_module_and_a_member_without_it_gives_each_client_a_connection(monkeypatch):
     program = stable_pgbouncer()
     with Cluster() as cluster, ExitStack() as stack:
         for node in cluster:
@@ -55,13 +37,13 @@ def test_a_typo_keeps_the_module_and_a_member_without_it_gets_no_pooled_clients(
         configuration = first.command("config", "pgbouncer").stdout
         stack.callback(Bouncer(first.directory / "pgbouncer", port, configuration, program=program).stop)
         primary = cluster.wait_whole()
-        primary.sql(SCHEMA)
+        primary.sql(TENANTS)
         router = stack.enter_context(Router(cluster, pgbouncer=str(program)))
         member = make_conninfo(cluster.dsn([first]), port=port, target_session_attrs="any")
 
         def expect(text, *dsns):
             for dsn in dsns:
-                cluster.wait_until(lambda dsn=dsn: text in outcome(dsn), 60, f"tenants get: {text}", 0.3)
+                cluster.wait_until(lambda dsn=dsn: text in tenants_outcome(dsn), 60, f"tenants get: {text}", 0.3)
 
         def has_finding(severity, node):
             found = [each for each in node.view()["problems"] if each["code"] == "sessions.module_missing"]
@@ -92,18 +74,18 @@ def test_a_typo_keeps_the_module_and_a_member_without_it_gets_no_pooled_clients(
         cluster.wait_until(lambda: router.server("reads") == address(other), 30, "reads avoid it")
         refused = primary.command("switchover", "--to", lacking.name, "--yes")
         assert refused.returncode != 0
-        assert "session module is not loaded" in refused.stdout + refused.stderr
+        assert "session module is missing" in refused.stdout + refused.stderr
 
         do(primary, "switchover", "--to", lacking.name, "--allow-unfit")
-        expect(CLOSED, router.dsn(), member)
-        expect("own rows", router.dsn("sessions"), router.dsn("reads"))
-        cluster.wait_until(lambda: has_finding("critical", lacking), 30, "the primary is reported")
+        expect("own rows", router.dsn(), member, router.dsn("sessions"), router.dsn("reads"))
+        cluster.wait_until(lambda: "sessions.not_pooled" in str(lacking.view()), 30, "the primary is reported")
         router.end()
         router.start()
-        expect(CLOSED, router.dsn())
+        expect("own rows", router.dsn())
+        assert router.setting("pool_mode") == "session"
 
         do(lacking, "config", "set", "pooled_sessions=off")
-        cluster.wait_until(lambda: router.server() == address(lacking), 60, "the operator has opened the port")
+        cluster.wait_until(lambda: router.setting("pool_mode") == "transaction", 60, "the operator has chosen pooling")
         cluster.wait_until(lambda: "sessions.module_missing" not in str(lacking.view()), 30, "the member is fit")
 
 
@@ -121,30 +103,33 @@ def test_the_remedies_for_a_members_own_pgbouncer_ini_work(monkeypatch):
         printed = first.command("config", "pgbouncer").stdout
         bouncer = Bouncer(first.directory / "pgbouncer", port, printed, program=program)
         stack.callback(bouncer.stop)
-        cluster.wait_whole().sql(SCHEMA)
+        cluster.wait_whole().sql(TENANTS)
         member = make_conninfo(cluster.dsn([first]), port=port, target_session_attrs="any")
         written = first.directory / "pgbouncer/databases.ini"
         cluster.wait_until(lambda: has_protected(written.read_text()), 30, "the pooler uses the module")
-        cluster.wait_until(lambda: outcome(member) == "own rows", 60, "it serves tenants", 0.3)
+        cluster.wait_until(lambda: tenants_outcome(member) == "own rows", 60, "it serves tenants", 0.3)
 
         def configure(more, number=signal.SIGHUP):
             bouncer.file.write_text(f"{printed}\n{more}\n")
             bouncer.send(number)
 
-        def warning():
-            return first.command("dsn", "--via", "pgbouncer").stderr
+        def expect(text, dsn):
+            cluster.wait_until(lambda: text in tenants_outcome(dsn), 60, f"tenants get: {text}", 0.3)
 
         target, keyword, query = written.read_text().partition("* = ")[2].partition(" connect_query=")
-        configure(f"[databases]\nalias = {target} dbname=app")
-        cluster.wait_until(lambda: "its own entry for alias" in warning(), 30, "dsn warns")
-        assert "its own entry for alias" in str(first.view())
-        assert outcome(member) == "own rows"
+        server, alias = target.partition(" pool_mode=")[0], make_conninfo(member, dbname="alias")
+        configure(f"[databases]\nalias = {server} dbname=app")
+        expect("own rows", alias)
         configure(f"[databases]\nalias = {target} dbname=app{keyword}{query}")
-        cluster.wait_until(lambda: "alias" not in warning(), 30, "the entry counts as protected")
-        assert outcome(make_conninfo(member, dbname="alias")) == "own rows"
+        expect("own rows", alias)
+
+        # The file of release 0.6.0 has a global pool_mode.
+        configure(f"pool_mode = transaction\n[databases]\nalias = {server} dbname=app")
+        assert "its own entry for alias" in await_finding(cluster, first, "sessions.pooler_closed")["message"]
+        expect("refused", alias)
+        configure("")
+        expect("own rows", member)
 
         configure("[users]\nreporting = pool_mode=session")
-        cluster.wait_until(lambda: "mixed pool modes (user reporting)" in str(first.view()), 30, "the user is named")
-        cluster.wait_until(lambda: "mixed pool modes; see appliance status" in outcome(member), 30, "it is closed")
-        configure("", signal.SIGQUIT)
-        cluster.wait_until(lambda: outcome(member) == "own rows", 60, "a restart opens the port", 0.3)
+        cluster.wait_until(lambda: "pool_mode for the user reporting" in str(first.view()), 30, "the user is named")
+        expect("own rows", member)

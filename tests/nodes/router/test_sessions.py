@@ -66,7 +66,7 @@ def test_random_sessions_through_switchovers(own, router, port):
     counts = judge(steps, dsn, lambda: own.dsn([own.wait_whole()]), lambda: do(own.wait_whole(), "switchover"))
     assert not counts["refused: lasting state"]
     assert counts["refused"] < counts["equal"] / 20, counts
-    assert "sessions.unprotected" not in notices(own)
+    assert "sessions.not_pooled" not in notices(own)
 
 
 def test_random_sessions_on_the_read_port_and_the_session_port(own, router):
@@ -115,25 +115,22 @@ def test_a_cancel_on_the_read_port_reaches_its_query(own, router):
             assert isinstance(query.exception(), psycopg.errors.QueryCanceled)
 
 
-def test_status_dsn_and_the_router_say_what_is_not_protected(own, router):
+def test_status_and_the_router_say_why_a_port_does_not_pool(own, router):
     primary = own.wait_whole()
-    assert "share" not in primary.command("dsn", "--via", "router").stderr
-    with Router(own, token=router.token) as old:
-        own.wait_until(lambda: "1 router cannot" in notices(own).get("sessions.unprotected", ""), 30, "it is reported")
-        assert "PgBouncer 1.18 is older than 1.21" in old.log()
-        assert "older than 1.21" in primary.command("router", "list").stderr
-        assert "share their settings" in primary.command("dsn", "--via", "router").stderr
-        assert "pooled clients share" in primary.command("doctor").stdout
+    with Router(own, token=router.token, pgbouncer="pgbouncer") as old:
+        own.wait_until(lambda: "on 1 router" in notices(own).get("sessions.not_pooled", ""), 30, "it is reported")
+        assert "PgBouncer 1.18 is older than 1.24" in old.log()
+        assert "older than 1.24" in primary.command("router", "list").stderr
+        assert "needs its own server connection" in primary.command("doctor").stdout
         old.end()
 
 
-def test_report_pins_and_is_no_longer_unsafe(own, router):
+def test_report_pins(own, router):
     do(own.wait_whole(), "config", "set", "pooled_sessions=report")
     with router.connect() as holder, router.connect() as other:
         holder.execute("SELECT pg_advisory_lock(1)")
         assert other.execute("SELECT pg_try_advisory_lock(1)").fetchone() == (False,)
         own.wait_until(lambda: own.primary().view()["pooled_sessions"]["pinned"], 30, "the pin is reported")
-        assert "sessions.unsafe_use" not in notices(own)
     do(own.primary(), "config", "set", "pooled_sessions=pin")
 
 

@@ -1,4 +1,4 @@
-"""A real PgBouncer with the configuration that `appliance config pgbouncer` prints. Needs `pgbouncer` in PATH."""
+"""A real PgBouncer with the configuration that `appliance config pgbouncer` prints."""
 
 import os
 import signal
@@ -6,18 +6,26 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from threading import Event, Thread
+from unittest.mock import patch
 
 from appliance.postgres.client.conninfo import keywords
 from tests.harness.places import give
+from tests.suite.debian import stable_pgbouncer
+
+
+def printed(node) -> str:
+    """Return the member's configuration for the default program, the oldest that pools by transaction."""
+    with patch.dict(os.environ, PATH=f"{stable_pgbouncer().parent}:{os.environ['PATH']}"):
+        return node.command("config", "pgbouncer").stdout
 
 
 class Bouncer:
     """Restarts the process whenever it ends, as `Restart=always` does."""
 
-    def __init__(self, directory: Path, port: int, configuration: str, enter=lambda: None, program="pgbouncer") -> None:
+    def __init__(self, directory: Path, port: int, configuration: str, enter=lambda: None, program=None) -> None:
         """`enter` moves the calling thread to the host's network."""
         self.directory, self.port = directory, port
-        self._program = program
+        self._program = program or stable_pgbouncer()
         self.file = directory / "pgbouncer.ini"
         self.file.write_text(configuration)
         give(self.file)

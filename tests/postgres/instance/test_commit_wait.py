@@ -10,7 +10,7 @@ import psycopg
 import pytest
 
 from appliance.features.commit_wait import build as building
-from appliance.ha.model.commit_wait import NOT_INSTALLED, CommitWait
+from appliance.ha.model.commit_wait import CommitWait
 from appliance.ha.model.observation import FailedStart
 from appliance.node.health.server_log import ServerLog, interrupted_waits
 from appliance.node.instance.commit_wait import CommitWaitModule
@@ -165,7 +165,7 @@ def test_postgresql_starts_whatever_the_module_is_like(copies, module, server, t
         wait_for(lambda: "has failed its trial" in observed().problem, 60)
     wait_for(lambda: observed().in_force is not None, 60)
     works = state in {"tested", "untested"}
-    problem = {"missing": NOT_INSTALLED, "truncated": chooser.seen.problem}.get(state, "")
+    problem = {"missing": "the commit wait module is not installed", "truncated": chooser.seen.problem}.get(state, "")
     assert (chooser.seen, bool(chooser.pending)) == (CommitWait(works, 7 * works, problem), failed is not None)
     chooser.wanted = False
     assert (observed().in_force, bool(chooser.pending)) == (works, works)

@@ -153,7 +153,26 @@ def test_a_drop_spares_a_renamed_object_and_a_later_one_of_its_name(one):
 def test_a_new_database_starts_without_the_absent_objects_of_its_template(one):
     document = {"databases": {"app": {"schemas": {"public": {"absent": True}}}}}
     work, changed = converge(one, document)
-    assert (changed, work.unlogged) == (["databases.app", "databases.app.schemas.public"], {})
+    assert (changed[0], changed[-1], work.unlogged) == ("databases.app", "databases.app.schemas.public", {})
+
+
+def test_only_named_roles_enter_a_new_database_and_an_existing_one_is_not_changed_unasked(one):
+    def admitted(database):
+        roles = "SELECT rolname FROM pg_roles WHERE rolname IN ('blog', 'shop', 'pg_monitor')"
+        rows = one.sql(f"{roles} AND has_database_privilege(oid, '{database}', 'CONNECT, TEMPORARY') ORDER BY 1")
+        return [name for (name,) in rows]
+
+    one.sql("CREATE DATABASE old")
+    databases = {"shop": {"owner": "shop"}, "old": {"owner": "shop"}}
+    document = {"roles": {"blog": {}, "shop": {}}, "databases": databases}
+    converge(one, document)
+    assert (admitted("shop"), admitted("old")) == (["pg_monitor", "shop"], ["blog", "pg_monitor", "shop"])
+    databases["shop"]["connect"], databases["old"]["connect"] = ["blog"], []
+    converge(one, document)
+    assert (admitted("shop"), admitted("old")) == (["blog", "pg_monitor", "shop"], ["pg_monitor", "shop"])
+    databases["shop"]["connect"] = []
+    converge(one, document)
+    assert admitted("shop") == ["pg_monitor", "shop"]
 
 
 def test_a_membership_is_revoked_from_every_grantor(one):

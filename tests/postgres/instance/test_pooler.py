@@ -17,6 +17,7 @@ from appliance.node.routing import console
 from appliance.node.routing.control import Control
 from appliance.node.routing.pgbouncer_version import version_of
 from appliance.node.routing.pooler import DATABASES, LISTEN, USERS, Pooler
+from appliance.node.routing.sessions import Sessions
 from appliance.node.routing.targets import NOWHERE, Destination
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.util.errors import PostgresError
@@ -56,7 +57,7 @@ class Site:
             }
         )
         self.restart_node()
-        self.bouncer = Bouncer(self.config.pgbouncer_dir, port, _pgbouncer(self.config))
+        self.bouncer = Bouncer(self.config.pgbouncer_dir, port, _pgbouncer(self.config), program="pgbouncer")
 
     def restart_node(self):
         self.pooler = Stepped(self.config, Path(self.server.binaries.tool("psql")))
@@ -65,7 +66,8 @@ class Site:
 
     def follow(self, epoch, settings_version="", host="127.0.0.1"):
         refuses = self.server.settings.refuses_writes
-        self.pooler.follow(Destination(epoch, f"{host}:{self.server.port}", refuses), settings_version)
+        shared = Sessions("off")  # so that any PgBouncer pools by transaction
+        self.pooler.follow(Destination(epoch, f"{host}:{self.server.port}", refuses, shared), settings_version)
 
     def command(self, command):
         wire = SqlConnection.connect(self.bouncer.console, time.monotonic() + 5, plain=True)
@@ -370,7 +372,7 @@ def test_no_login_begins_between_the_wait_for_logins_and_the_reload(site):
             assert query.result(20).fetchone() == (2,)
 
 
-def test_without_the_session_module_no_client_weakens_the_commits_of_another(site):
+def test_with_shared_sessions_no_client_weakens_the_commits_of_another(site):
     with psycopg.connect(site.dsn(), autocommit=True) as job, psycopg.connect(site.dsn(), autocommit=True) as other:
         backend, _ = job.execute("SELECT pg_backend_pid(), set_config('synchronous_commit', 'off', false)").fetchone()
 
@@ -387,4 +389,3 @@ def test_an_operators_reset_query_does_not_follow_each_transaction(site):
     site.restart_node()
     site.recovers()
     assert site.pooler._console.setting("server_reset_query_always") == "0"
-    assert "weaken" in site.pooler.session_limit

@@ -91,6 +91,8 @@ def draw(name, random):
     if mode != "off" and name != "healthy":
         document["synchronous_mode_strict"] = name == "strict"
         document["synchronous_node_count"] = random.choice((1, 1, 2))
+    if name in {"quorum", "five-hosts"}:
+        del document["synchronous_mode_strict"]  # the default (R7c)
     if name == "lease":
         document["failover"] = {"fencing": "lease"}
     hosts = 5 if name == "five-hosts" else 3

@@ -76,6 +76,7 @@ class Replica:
                 connected=connected(self.name, name),
                 match_index=facts.match_index.get(name),
                 problem="",
+                refused_us=None,
                 retransmitted=self.world.network.retransmitted(self.name, name),
             )
             for name in sorted(self.targets)

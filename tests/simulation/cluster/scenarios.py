@@ -18,7 +18,8 @@ from tests.simulation.raft.checks import Violation
 @contextmanager
 def healthy(seed=1, hosts=3, **document):
     """Yield a cluster whose primary is n1 and whose commits wait for any one of the other members."""
-    profile = Profile("directed", hosts=hosts, document={"synchronous_mode": "quorum", **document})
+    document = {"synchronous_mode": "quorum", "synchronous_mode_strict": False} | document
+    profile = Profile("directed", hosts=hosts, document={key: v for key, v in document.items() if v is not None})
     world = World(seed, "directed", profile=profile)
     with world.formed():
         world.until(lambda: world.problem() == "" and len(state(world).sync_now.wanted.members) == hosts - 1, 20)

@@ -236,7 +236,8 @@ def test_r4_a_primary_that_lost_power_when_it_had_opened_and_returns_cut_off_blo
         host = next(iter(world.checks.opened.values())).host
         world.power_off(host)
         alone(world, host)
-        world.until(lambda: host.server is not None, 60)
+        world.until(lambda: host.node is not None, 60)
+        world.schedule.run(world.now_s + 15)
         world.faults.heal()
         world.until(lambda: world.problem() == "", 60)
 

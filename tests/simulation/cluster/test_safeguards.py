@@ -51,6 +51,7 @@ def test_the_join_of_0_5_0_turns_a_working_quorum_into_none(monkeypatch):
 
 def test_a_removal_without_the_check_turns_a_working_quorum_into_none(monkeypatch):
     everywhere("quorum_problem", constant(None), admission, raft_membership)(monkeypatch)
+    monkeypatch.setattr("appliance.ha.admission.maintenance.why_commits_would_block", lambda *_: None)
     with pytest.raises(Violation, match=r"voters \['n1', 'n3'\] turns a working quorum into none"):
         with_a_voter_down(lambda world: world.members.remove("n2"))
 

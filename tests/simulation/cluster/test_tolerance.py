@@ -48,9 +48,9 @@ IMPAIRMENTS = {
 }
 
 
-def judge(seed, impairments, victim):
+def judge(seed, impairments, victim, strict=False):
     """Impair the standbys, and lose `victim` if any node claims that it can be lost. Return whether one did."""
-    with healthy(seed) as world:
+    with healthy(seed, synchronous_mode_strict=strict) as world:
         for name, kind in impairments.items():
             IMPAIRMENTS[kind](world, world.hosts[name])
         wait(world, STALE_S)
@@ -70,6 +70,13 @@ def judge(seed, impairments, victim):
 @pytest.mark.parametrize("victim", ["n1", "n2", "n3"])
 def test_a_claim_holds_for_every_host(victim):
     assert judge(1, {"n2": "stuck replay"}, victim)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", sorted(IMPAIRMENTS.keys() - {"stuck replay"}))  # the simulator measures no replay rate
+def test_by_default_a_claim_needs_a_standby_that_follows_the_new_primary(kind):
+    is_claimed = judge(1, {"n2": kind}, "n1", strict=None)
+    assert not (is_claimed and kind in {"permanent line", "offline"})
 
 
 def test_no_claim_is_made_when_no_standby_could_vote():

@@ -30,7 +30,7 @@ def parameters(**values):
 
 
 BACKUPS = {"backup": {"enabled": True}, **parameters(archive_timeout=None)}
-NO_BACKUPS = {"backup": None, **parameters(archive_timeout="60s")}
+NO_BACKUPS = {"backup": {"enabled": False}, **parameters(archive_timeout="60s")}
 SLOT = {
     "slots": {"feed": {"type": "logical", "database": "postgres", "plugin": "pgoutput"}},
     **parameters(wal_level="logical"),
@@ -45,6 +45,7 @@ PATCHES = (
     {"synchronous_mode": "quorum", "synchronous_node_count": 1, "synchronous_mode_strict": False},
     {"synchronous_node_count": 2},
     {"synchronous_mode_strict": True},
+    {"synchronous_mode_strict": None},
     {"failsafe_mode": True},
     {"failover": {"fencing": "lease"}, "failsafe_mode": None},
 )

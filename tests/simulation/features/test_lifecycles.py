@@ -35,6 +35,7 @@ def fail_over(world):
 
 @pytest.mark.gate("tag")
 def test_the_higher_failover_priority_wins_and_zero_never_does(world):
+    world.operator.configure({"synchronous_mode_strict": False})
     do(world, requests.Tag("n3", {"failover_priority": 2}))
     do(world, requests.Switchover())
     assert world.active.state.primary == "n3"
@@ -44,6 +45,7 @@ def test_the_higher_failover_priority_wins_and_zero_never_does(world):
 
 
 def test_nofailover_wins_over_a_priority(world):
+    world.operator.configure({"synchronous_mode_strict": False})
     do(world, requests.Tag("n2", {"failover_priority": 2}))
     do(world, requests.Tag("n2", {"nofailover": True}))
     do(world, requests.Switchover())
@@ -103,8 +105,13 @@ def test_an_upgraded_standby_takes_over_and_the_kept_member_follows_at_the_finis
     do(world, UpgradeRequest("start", 15, "n3"))
     assert ([host.directory.major for host in site.hosts.values()], site.hosts["n3"].server) == ([15, 15, 14], None)
     assert "upgrade.unfinished" in [finding.code for finding in site.hosts["n1"].node.findings]
-    fail_over(world)
-    assert site.state.primary == "n2"
+    old = world.checks.writer
+    site.power_off(old.host, restart=False)
+    world.until(lambda: site.state.primary == "n2", "no other member is elected")
+    world.wait(5.0)
+    assert world.checks.writer is old, "commits wait, because the kept member is no standby (R7c)"
+    site.start(old.host.name)
+    world.settle()
     do(world, UpgradeRequest("finish"))
     assert ({host.directory.major for host in site.hosts.values()}, site.state.upgrade) == ({15}, None)
 

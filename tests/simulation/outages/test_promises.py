@@ -30,6 +30,7 @@ from tests.simulation.raft.checks import Violation
 
 
 def busy_data_disk_on_a_standby(world):
+    world.operator.configure({"synchronous_mode_strict": False})
     world.queue("n2", ("data",), 150)
     world.wait(NOTICED_S)
     world.until(lambda: promises.claimed(world), "status never counts on the other standby")

@@ -101,6 +101,7 @@ def slow_promotion(world, seconds):
 
 
 def stall_replication(world):
+    world.operator.configure({"synchronous_mode_strict": False})
     for name in ("n2", "n3"):
         world.hosts[name].postgres_stands_until_s = float("inf")
     world.until(lambda: world.active.state.sync_now.wanted.k == 0, "the synchronous set is not emptied")

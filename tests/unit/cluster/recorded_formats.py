@@ -108,7 +108,11 @@ def shapes(number):
         found |= {f"{name} in a request": shape for name, shape in described.items()}
     found["OperationKind"] = [kind for kind in found["OperationKind"] if ADDED_IN.get(kind, 1) <= number]
     keys = sorted(key for key, setting in SETTINGS.items() if setting.since_format <= number)
-    return {"types": dict(sorted(found.items())), "configuration": keys}
+    described = {"types": dict(sorted(found.items())), "configuration": keys}
+    if number >= 7:  # the earlier recordings are frozen without this part
+        later = {key: setting.later.since_format for key, setting in SETTINGS.items() if setting.later}
+        described["later values"] = {key: since for key, since in sorted(later.items()) if since <= number}
+    return described
 
 
 def _describe(kind, found):

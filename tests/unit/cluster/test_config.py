@@ -23,7 +23,7 @@ def test_the_documented_defaults():
     assert policy.primary_start_timeout_s == 60
     assert policy.maximum_lag_on_failover_bytes == 1 << 20
     assert (policy.synchronous_mode, policy.synchronous_node_count, policy.fencing) == ("quorum", 1, "quorum")
-    assert (policy.synchronous_mode_strict, policy.maximum_lag_on_syncnode_bytes) == (False, None)
+    assert (policy.synchronous_mode_strict, policy.maximum_lag_on_syncnode_bytes) == (None, None)
 
 
 def test_without_standbys_that_confirm_votes_fence_nobody():

@@ -11,6 +11,7 @@ from appliance.api.patroni.health import health
 from appliance.cluster.config import policy_in_force
 from appliance.config.model import NodeConfig
 from appliance.node.routing import pooler
+from appliance.node.routing.sessions import Sessions
 from appliance.node.routing.targets import Destination
 from appliance.postgres.config.originals import Originals, Upstream
 from tests.unit.api.building import TAKEN_S, instance, published, report, seen
@@ -53,12 +54,13 @@ def test_finishing_an_adoption_removes_patronis_file(tmp_path):
 
 def test_pgbouncers_clients_wait_without_its_timeout_until_an_upgrade_has_ended(monkeypatch, tmp_path):
     console, clock = MagicMock(deadline_s=75.0), SimpleNamespace(monotonic=lambda: 0.0)
+    console.setting.side_effect = lambda name: str(tmp_path / "pgbouncer.ini") if name == "conffile" else "*"
     console.default_target.return_value = ("127.0.0.1", 5432)
     console.resume.side_effect = lambda: console.configure_mock(timer=None, paused=False)
     for name, stand_in in {
         "Control": lambda *_: console,
         "PoolerSessions": lambda *_: Mock(
-            settings="", connect_option="", needs_restart=False, is_overruled=lambda: False
+            settings="", connect_option="", entry_options="", closed="", needs_restart=False, is_overruled=lambda: False
         ),
         "Thread": Mock(),
         "time": clock,
@@ -72,7 +74,7 @@ def test_pgbouncers_clients_wait_without_its_timeout_until_an_upgrade_has_ended(
 
     unlimited = "SET query_wait_timeout = 0"
     assert (bouncer.pause(4, 60.0), sent()) == ("", [(unlimited,), ("PAUSE",)])
-    bouncer.follow(Destination(5, "127.0.0.1:5432"))
+    bouncer.follow(Destination(5, "127.0.0.1:5432", sessions=Sessions()))
     bouncer.look()
     assert (("RELOAD", unlimited) in sent(), ("RELOAD",) in sent()) == (True, False)
     clock.monotonic = lambda: 10.0

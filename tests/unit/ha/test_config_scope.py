@@ -37,7 +37,7 @@ def test_an_overridden_value_counts():
         ({"ttl": 30, "synchronous_mode": "off", "primary_stop_timeout": 9, "backup": {"enabled": True}}, []),
         ({"slots": {"cdc": {"database": "app", "plugin": "pgoutput"}}}, []),
         ({"slots": {"cdc": {"database": "app", "plugin": "/tmp/own.so"}}}, ["slots.cdc.plugin"]),
-        ({"api_certificates": "members", "pooled_sessions": "off"}, ["api_certificates", "pooled_sessions"]),
+        ({"api_certificates": "any", "pooled_sessions": "off"}, ["api_certificates", "pooled_sessions"]),
         ({"postgresql": {"pg_ident_replica": ["a b c"]}}, ["postgresql.pg_ident_standby"]),
         ({"postgresql": {"recovery_conf": {"restore_command": "id %f %p"}}}, ["postgresql.recovery_conf"]),
         ({"standby_cluster": {"restore_command": "id %f %p"}}, ["standby_cluster"]),
@@ -53,9 +53,9 @@ def test_every_listed_key_exists():
     assert is_tuning_parameter("pg_stat_statements.max")
 
 
-def test_a_whole_document_for_an_earlier_release_keeps_the_newer_protections():
-    present = {"api_certificates": "members", "pooled_sessions": "refuse", "ttl": 8}
-    kept = Configure({"ttl": 9}, whole=True).document(present)
-    assert kept == {**present, "ttl": 9}
-    assert changes(present, kept) == []
+def test_a_whole_document_without_the_protections_keeps_them_in_force():
+    present = {"api_certificates": "members", "pooled_sessions": "pin", "commit_wait": "auto", "ttl": 8}
+    replaced = Configure({"ttl": 9}, whole=True).document(present)
+    assert read_policy(replaced) == read_policy({**present, "ttl": 9})
+    assert changes(present, replaced) == []
     assert "api_certificates" not in Configure({"api_certificates": None}, whole=True).document(present)

@@ -71,7 +71,7 @@ CASES = {
     "add token": (requests.GiveToken(API_TOKEN), PLAIN),
     "revoke token": (requests.RevokeToken(API_TOKEN.id), state(api_tokens=(API_TOKEN,))),
     "configure": (requests.Configure({"ttl": "8s"}), PLAIN),
-    "disable backups": (requests.Configure({"backup": None}), PLAIN),
+    "disable backups": (requests.Configure({"backup": {"enabled": False}}), PLAIN),
     "demote": (requests.Configure({"standby_cluster": standbys.SECTION}), standbys.writable()),
     "demote without backups": (requests.Configure({"standby_cluster": standbys.SECTION, "backup": None}), PLAIN),
     "promote": (requests.Configure({"standby_cluster": None}), standbys.following()),

@@ -2,9 +2,12 @@
 
 import pytest
 
+from appliance.cluster.config import read_policy
 from appliance.cluster.records import Config
+from appliance.cluster.state import FORMAT
+from appliance.frozen import replace
 from appliance.ha.model.observation import Durability
-from appliance.ha.model.reports import ReportSeen
+from appliance.ha.model.reports import Backlog, Lag, ReportSeen
 from appliance.status import durability, fault_tolerance
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import published, report, state
@@ -53,3 +56,11 @@ def test_a_standby_that_could_not_vote_matters_only_in_the_synchronous_set(probl
 @pytest.mark.parametrize("verified", [Durability(waits=False), Durability(True, "fsync = off")])
 def test_no_node_can_be_lost_while_commits_are_not_durable(verified):
     assert fault_tolerance.can_lose(present(verified=verified)) == 0
+
+
+@pytest.mark.parametrize(("document", "spare"), [({}, 0), ({"synchronous_mode_strict": False}, 1)])
+def test_a_standby_whose_replay_stands_still_could_not_confirm_the_next_primarys_commits(document, spare):
+    shown = present(pg3={"replayed_lsn": 1, "lag": Lag(Backlog(), Backlog(waited_s=60.0))})
+    agreed = replace(shown.state, format=FORMAT, config=Config(2, document))
+    again = replace(shown.published, state=agreed, policy=read_policy(document))
+    assert fault_tolerance.can_lose(CurrentStatus(again, 0.0)) == spare

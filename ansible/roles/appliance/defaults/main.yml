@@ -117,7 +117,7 @@ appliance_remove: ""
 appliance_authority: keep
 appliance_rotate_application: false
 appliance_restore_stanza: ""
-appliance_restore_options: [--latest, --with-config]
+appliance_restore_options: [--latest]
 appliance_restore_repo_target_time: ""
 appliance_restore_ca_dir: appliance-restored
 appliance_logs_dir: appliance-logs

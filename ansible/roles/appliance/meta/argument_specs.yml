@@ -123,7 +123,7 @@ argument_specs:
         type: int
         default: 0
       appliance_commit_wait_build:
-        description: Install a C compiler and build the commit wait module. A failure only prints a warning.
+        description: Install a C compiler, and build the commit wait and session modules. A failure stops the run.
         type: bool
         default: true
       appliance_commit_wait_builder:
@@ -444,7 +444,7 @@ argument_specs:
         description: For restore.yml, the target and further options of `appliance bootstrap --from-backup`.
         type: list
         elements: str
-        default: [--latest, --with-config]
+        default: [--latest]
       appliance_restore_repo_target_time:
         description: For restore.yml, read a versioned bucket as it was at this time, such as "2027-01-03 14:05:00+00".
         type: str

@@ -14,7 +14,7 @@ monitoring_cluster: "{{ monitoring_member.view.name }}"
 monitoring_job: appliance-{{ monitoring_cluster }}
 monitoring_cluster_dir: "{{ appliance_monitoring_dir }}/clusters/{{ monitoring_cluster }}"
 monitoring_uses_https: "{{ monitoring_node.http.tls | d(false) }}"
-monitoring_needs_token: "{{ monitoring_node.http.open | d('all') != 'all' }}"
+monitoring_needs_token: "{{ monitoring_node.http.open | d('monitoring') != 'all' }}"
 # The hash separates hosts of the same name in two inventories.
 monitoring_token_prefix: >-
   ansible-prometheus-{{

@@ -1,6 +1,4 @@
 ---
-# A failure only warns, because the cluster runs without the modules. Releases before 0.4.0 lack the command.
-# A rescue would not do: with any_errors_fatal, it removes hosts from the play.
 - name: Provide the commit wait module and the session module
   when:
     - _appliance_data and appliance_commit_wait_build | bool and not ansible_check_mode
@@ -15,7 +13,7 @@
         name: pg_appliance.cluster.common
         tasks_from: packages
       vars:
-        common_optional: true
+        common_optional: true # the release may have brought the modules
         common_packages:
           - gcc
           - "{{ 'libc6-dev' if _appliance_debian else 'postgresql' ~ _appliance_major ~ '-devel' }}"
@@ -24,8 +22,8 @@
     - name: Build the modules
       ansible.builtin.command: >-
         {{ node_build_program }} commit-wait build --download-headers --bin-dir {{ _appliance_bin_dir }}
+        {{ '--out ' ~ node_modules if appliance_commit_wait_builder else '' }}
       register: node_built
-      ignore_errors: true
       changed_when: node_built.stdout is search('is built')
       when: node_builder == inventory_hostname
       throttle: "{{ _appliance_throttle }}"
@@ -39,7 +37,6 @@
           delegate_to: "{{ node_builder }}"
           loop: [[commit_wait, tested], [commit_wait, so], [sessions, tested], [sessions, so]]
           register: node_module_files
-          ignore_errors: true
 
         # The copy module would treat the content as text.
         - name: Install the modules and their test records
@@ -52,21 +49,4 @@
           loop_control:
             label: "{{ item.source }}"
           register: node_copied
-          ignore_errors: true
           changed_when: node_copied.stdout == 'changed'
-
-    - name: Warn that the commit wait module is missing
-      ansible.builtin.debug:
-        msg: >-
-          WARNING: without the commit wait module, a failover can lose a cancelled commit:
-          {{ node_built.stderr | d('it cannot be copied from ' ~ node_builder) }}
-      when: >-
-        node_built is failed or node_copied is failed
-        or (node_module_files.results | d([]))[:2] | select('failed') | list != []
-
-    - name: Warn that the session module is missing
-      ansible.builtin.debug:
-        msg: >-
-          WARNING: without the session module, pooled clients share their settings:
-          {{ node_built.stderr | d('it cannot be copied from ' ~ node_builder) }}
-      when: node_built.stderr | d('') is search('session module') or node_module_files is failed

@@ -1,4 +1,20 @@
 ---
+- name: Ask what commits do while the only standby is down
+  ansible.builtin.assert:
+    that: appliance_config.synchronous_mode_strict | d(none) is not none
+    fail_msg: >-
+      with two data nodes, set appliance_config.synchronous_mode_strict: with true, commits wait while the standby is
+      down, and with false they continue on one disk
+    quiet: true
+  vars:
+    node_members: "{{ _appliance_members | map('extract', hostvars) | list }}"
+  when:
+    - node_members | length - node_members | selectattr('appliance_role', 'defined')
+      | selectattr('appliance_role', 'eq', 'witness') | list | length == 2
+    - node_members | rejectattr('common_host', 'defined') | list == []
+    - node_members | selectattr('common_host.has_data') | list == []
+    - appliance_config.synchronous_mode | d('quorum') not in [false, 'off']
+
 - name: Install the release
   ansible.builtin.import_tasks: release.yml
 
@@ -49,7 +65,11 @@
     # An adopted server's parameters may contain secrets.
     group: "{{ 'postgres' if node_adopted else 'root' }}"
     mode: "{{ '0640' if node_adopted else '0644' }}"
-    validate: "{{ node_release.path }}/bin/appliance node --check --config %s"
+    # The active release must accept it too, because a reboot would start that one.
+    validate: >-
+      sh -ec '"$1" node --check --config "$3"; [ ! -x "$2" ] || [ "$1" -ef "$2" ] || "$2" node --check --config "$3" ||
+      { echo "the active release rejects this; run upgrade_appliance.yml first" >&2; exit 1; }'
+      sh {{ node_release.path }}/bin/appliance {{ _appliance_program }} %s
   diff: >-
     {{ ansible_diff_mode and not node_adopted
        and not [node_present, appliance_node, appliance_config.standby_cluster | d({}), appliance_backup_options,

@@ -8,6 +8,13 @@
     follow: false
   throttle: "{{ _appliance_throttle }}"
 
+- name: Write the choices into node.yml, which keeps its owner and mode # noqa: risky-file-permissions
+  ansible.builtin.copy:
+    dest: "{{ _appliance_file }}"
+    content: "{{ node_next_file }}"
+  diff: false
+  when: node_next_file is defined
+
 - name: Start or restart the node process without stopping PostgreSQL
   ansible.builtin.systemd_service:
     name: "{{ _appliance_unit }}"

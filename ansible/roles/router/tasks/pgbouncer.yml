@@ -7,15 +7,15 @@
   failed_when: false
   check_mode: false
 
-- name: Install a PgBouncer that supports prepared statements
+- name: Install a PgBouncer that can pool by transaction
   when:
-    - (router_installed.stdout | regex_search(router_version_pattern) or '0') is version('1.21', '<')
+    - (router_installed.stdout | regex_search(router_version_pattern) or '0') is version('1.24', '<')
     - router_installed.rc != 0 or not router_shares # update_os.yml updates a member's packages
     - not ansible_check_mode
   vars:
     router_sufficient: >-
       {{ router_offered.stdout | d('') | regex_findall('[|] +([^ ]+) +[|].* Packages')
-         | select('version', '1.21', '>=') | list }}
+         | select('version', '1.24', '>=') | list }}
   block:
     - name: Update the package lists
       ansible.builtin.apt:

@@ -54,12 +54,12 @@
       retries: 30
       delay: 2
 
-    - name: Warn about a PgBouncer without prepared statements
+    - name: Warn about a PgBouncer that cannot pool by transaction
       ansible.builtin.debug:
         msg: >-
-          WARNING: PgBouncer {{ router_version }} lacks prepared statements, which drivers use by default. Add a package
-          source with 1.21 or later, set appliance_router_pgbouncer, or turn them off in the driver
-      when: router_version is version('1.21', '<')
+          WARNING: PgBouncer {{ router_version }} gives each client of a pooled port its own connection. Add a package
+          source with 1.24 or later, or set appliance_router_pgbouncer
+      when: router_version is version('1.24', '<')
 
     - name: Warn about an outdated PgBouncer process
       ansible.builtin.debug:

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Install this directory's node.yml and certificates with the right owners and modes. Written by `appliance init`.
+# Install this directory's node.yml and certificates, and build PostgreSQL's two modules. Written by `appliance init`.
 # usage: sh install.sh [PATH_OF_NODE_YML]
 # It can be repeated, and never replaces a file that has other content.
 set -eu
@@ -61,8 +61,22 @@ if [ "$unit" != appliance ] && [ -w /etc/logrotate.d ] && [ ! -e "/etc/logrotate
 fi
 printf 'installed %s and %s\n' "$config" "$state/tls"
 
-if command -v appliance >/dev/null; then
-    appliance node --config "$config" --check
-else
-    echo "install.sh: appliance is not in PATH; install it, then run \`appliance node --check\`" >&2
+if ! command -v appliance >/dev/null; then
+    echo "install.sh: appliance is not in PATH; install it, and run this script again to build the modules" >&2
+    exit 0
+fi
+appliance node --config "$config" --check
+! grep -q '^role: witness' "$config" || exit 0
+
+# A package may have brought the modules. Otherwise they are compiled, for which root installs what is missing.
+if ! appliance commit-wait build --download-headers 2>/dev/null; then
+    if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null; then
+        apt-get -qq update || true
+        DEBIAN_FRONTEND=noninteractive apt-get -qq install --yes --no-install-recommends gcc libc6-dev || true
+    elif [ "$(id -u)" = 0 ] && command -v dnf >/dev/null; then
+        # The headers of exactly the installed version, so that dnf does not update a running server.
+        rpm -qa --queryformat '%{NAME}-%{VERSION}-%{RELEASE}\n' 'postgresql*-server' | sed 's/-server-/-devel-/' |
+            xargs dnf --quiet install --assumeyes gcc || true
+    fi
+    appliance commit-wait build --download-headers || die "fix that, and run this script again"
 fi

@@ -32,6 +32,8 @@ class Options:
     state_dir: str
     postgres_port: int
     http_port: int
+    strict: bool | None = None
+    """synchronous_mode_strict; None: its default"""
 
 
 @frozen
@@ -65,7 +67,9 @@ def plan(arguments: Sequence[str], options: Options) -> list[Node]:
     if not options.state_dir.isprintable() or not Path(options.state_dir).is_absolute():
         raise _invalid("--state-dir", f"{options.state_dir!r} is not a usable absolute path, like {DEFAULT_STATE_DIR}")
     shared = [_host("--host", host) for host in options.shared_hosts]
-    return [_node(member, members, shared, options) for member in members]
+    nodes = [_node(member, members, shared, options) for member in members]
+    _check_strict(len(members) - len(set(options.witnesses)), options.strict)
+    return nodes
 
 
 def _member(argument: str) -> _Member:
@@ -141,6 +145,16 @@ def _check_witnesses(names: Sequence[str], witnesses: Sequence[str]) -> None:
         raise _invalid("--witness", "every member is a witness; at least one must run PostgreSQL")
 
 
+def _check_strict(data_nodes: int, strict: bool | None) -> None:
+    """With one standby, either value has a price that the operator must choose."""
+    if data_nodes == 2 and strict is None:
+        raise _invalid(
+            "two data nodes",
+            "choose what commits do while the standby is down: with --synchronous-mode-strict they wait, and with"
+            " --no-synchronous-mode-strict they continue on one disk",
+        )
+
+
 def _node(member: _Member, members: Sequence[_Member], shared: Sequence[str], options: Options) -> Node:
     witness, listen = member.name in options.witnesses, _listen_host(member)
     state_dir = Path(options.state_dir.replace("{name}", member.name))
@@ -158,7 +172,10 @@ def _node(member: _Member, members: Sequence[_Member], shared: Sequence[str], op
     }
     if not witness:
         settings["postgresql"] = {"listen": join_address(listen if member.loopback else "*", options.postgres_port)}
-        settings["bootstrap"] = {"application": {"user": _APPLICATION, "database": _APPLICATION}, "tune": True}
+        bootstrap: dict[str, object] = {"application": {"user": _APPLICATION, "database": _APPLICATION}, "tune": True}
+        if options.strict is not None:
+            bootstrap["config"] = {"synchronous_mode_strict": options.strict}
+        settings["bootstrap"] = bootstrap
     try:
         config = NodeConfig.read(settings)
     except ConfigProblem as problem:

@@ -78,7 +78,7 @@ def _summary(nodes: Sequence[Node], out: Path, instance: Instance) -> Iterator[s
     for node in nodes:
         host = f"[{node.hosts[0]}]" if ":" in node.hosts[0] else node.hosts[0]
         yield f"     {shlex.join(['scp', '-rp', str(out.absolute() / node.config.name), f'{host}:'])}"
-    yield "2. On every host, as root, install the files, delete the copy and start the node:"
+    yield "2. On every host, as root, install the files and modules, delete the copy and start the node:"
     yield f"     sh {first}/{_INSTALLER} && rm -r {first}      # with the member's name in place of {first}"
     yield f"     systemctl enable --now {instance.unit}"
     yield f"3. When all nodes are running, create the first primary on {first}:"

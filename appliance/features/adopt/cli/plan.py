@@ -114,9 +114,9 @@ def _settings(base: Mapping[str, Any], found: Described, server: Server, own_add
     if found.node.get("role") == "witness":
         return {**kept, **found.node}
     running = server.running
-    document = merged(
-        section(section(base, "bootstrap"), "config"), {"synchronous_mode_strict": None, "postgresql": None}
-    )
+    document = merged(section(section(base, "bootstrap"), "config"), {"postgresql": None})
+    if found.document.get("synchronous_mode") == "off":
+        document.pop("synchronous_mode_strict", None)
     by_role = section(found.document, "postgresql")
     own_role = section(by_role, "parameters_replica" if server.standby else "parameters_primary")
     parameters = {name: value for name, value in mapping.proposed_parameters(server).items() if name not in own_role}
@@ -133,7 +133,8 @@ def _settings(base: Mapping[str, Any], found: Described, server: Server, own_add
         **({"client_ca": str(server.client_ca)} if server.client_ca and base.get("tls") else {}),
         "environment": environment.carried({**found.environment, **server.environment}),
     }
-    https: Mapping[str, object] = {"http": {"tls": None}} if "listen" in section(found.node, "http") else {}
+    # The load balancers' health checks keep the protocol that Patroni's API has.
+    https: Mapping[str, object] = {"http": {"tls": False}} if "listen" in section(found.node, "http") else {}
     if "restapi.certfile" in found.not_kept and base.get("tls"):
         https = {"http": {"tls": True}}
     never_elected = {"nofailover": True, "failover_priority": None, "sync_priority": None}

@@ -19,6 +19,7 @@ from appliance.cli.client.long_request import watched
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
 from appliance.cluster.addresses import join_address
+from appliance.cluster.config import merged
 from appliance.config.parsers import WILDCARDS
 from appliance.features.adopt.managers import host, patroni_config, patroni_files, patroni_process
 from appliance.features.adopt.managers.host import Record
@@ -142,7 +143,9 @@ class Patroni(Plain):
 
     def describe(self, server: Server) -> Described:
         dynamic = self._dynamic()
-        document, not_kept = patroni_config.document(dynamic)
+        site = str(self._local.get("site") or "")
+        sites = {site, *(str(member.get("site") or "") for member in self._members().values())} - {""}
+        document, not_kept = patroni_config.document(dynamic, sites)
         if document["synchronous_mode"] == "off":  # synchronous_standby_names is then the operator's own
             document |= {"synchronous_mode": "off", **super().describe(server).document}
         version = str(section(self._ask("/patroni") or {}, "patroni").get("version", ""))
@@ -150,6 +153,8 @@ class Patroni(Plain):
             device = str(section(self._local, "watchdog").get("device", "/dev/watchdog"))
             has_watchdog = os.access(device, os.W_OK, effective_ids=True)
         node, more = patroni_config.node_settings(self._local, dynamic, version, has_watchdog=has_watchdog)
+        if site and "zones" in document:
+            node = merged(node, {"tags": {"zone": site}})
         hosts = {name: str(member["host"]) for name, member in self._members().items() if member.get("host")}
         name, scope = (str(self._local.get(key, "")) for key in ("name", "scope"))
         name = name or str(section(self._local, "postgresql").get("name", ""))  # Patroni's older place for it

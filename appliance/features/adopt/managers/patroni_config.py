@@ -1,7 +1,7 @@
 """Translate Patroni's local and dynamic configuration. PostgreSQL's parameters come from the running server instead."""
 
 import shlex
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 from appliance.cluster import config_input, patroni_keys
@@ -15,6 +15,7 @@ _SHARED = (
     "failsafe_mode", "slots", "ignore_slots", "member_slots_ttl",
 )  # fmt: skip
 _BY_ROLE = tuple(f"{key}_{role}" for key in ("parameters", "pg_hba", "pg_ident") for role in ("primary", "replica"))
+_CLOSEST_CROSS_SITE = {"remote_only": "prefer_remote", "balanced": "prefer_remote", "local_only": "prefer_local"}
 _HIGHEST_PRIORITY = 1000
 _LOWERED = f"it becomes {_HIGHEST_PRIORITY}, the highest here; check the order of the members"
 _TIMING = "the appliance has its own, shorter timings"
@@ -34,6 +35,7 @@ _WHY = {
 }
 _READ_ELSEWHERE = frozenset(
     {
+        "site", "synchronous_cross_site",
         "name", "scope", "tags", "pause", "synchronous_mode", "watchdog", "restapi.listen", "restapi.connect_address",
         "restapi.allowlist", "restapi.allowlist_include_members", "postgresql.listen", "postgresql.connect_address",
         "postgresql.data_dir", "postgresql.bin_dir", "postgresql.parameters", "postgresql.pg_hba",
@@ -53,7 +55,7 @@ def section(settings: Settings, name: str) -> Settings:
     return found if isinstance(found, Mapping) else {}
 
 
-def document(dynamic: Settings) -> tuple[dict[str, object], dict[str, str]]:
+def document(dynamic: Settings, sites: Collection[str] = ()) -> tuple[dict[str, object], dict[str, str]]:
     """Return the cluster configuration, and why each remaining setting is not kept."""
     mode = str(dynamic.get("synchronous_mode")).lower()
     kept: dict[str, object] = {"synchronous_mode": "quorum" if mode == "quorum" else "on" if is_true(mode) else "off"}
@@ -71,7 +73,27 @@ def document(dynamic: Settings) -> tuple[dict[str, object], dict[str, str]]:
             not_kept[key] = problems[0].partition(": ")[2]
         else:
             kept = dict(candidate)
-    return kept, not_kept
+    if is_true(dynamic.get("pause")):
+        not_kept["pause"] = "the cluster is not paused after the adoption; see `appliance pause`"
+    with_zones, more = _with_zones(kept, str(dynamic.get("synchronous_cross_site") or "").lower(), sites)
+    return with_zones, not_kept | more
+
+
+def _with_zones(
+    kept: dict[str, object], cross_site: str, sites: Collection[str]
+) -> tuple[dict[str, object], dict[str, str]]:
+    """Make Patroni's sites zones, so that commits keep waiting for the other site."""
+    if not sites:
+        return kept, {}
+    added: dict[str, object] = {"zones": sorted(sites)}
+    not_kept = {}
+    if cross_site and len(sites) > 1 and kept["synchronous_mode"] != "off":
+        added["synchronous_cross_site"] = _CLOSEST_CROSS_SITE.get(cross_site, cross_site)
+        if cross_site in _CLOSEST_CROSS_SITE:
+            not_kept["synchronous_cross_site"] = f"{cross_site} becomes {added['synchronous_cross_site']}, a preference"
+    if problems := config_input.problems(kept | added):
+        return kept, {"site": problems[0]}
+    return kept | added, not_kept
 
 
 def node_settings(
@@ -151,6 +173,11 @@ def _flat(settings: Settings) -> Iterator[tuple[str, object]]:
             yield from ((f"{key}.{name}", below) for name, below in section(settings, key).items())
         else:
             yield str(key), value
+
+
+def is_unknown(key: str) -> bool:
+    """Return whether this is a key of Patroni that nothing here knows, so that it may protect something."""
+    return key not in _WHY and key not in _READ_ELSEWHERE and not key.startswith("tags.")
 
 
 def _reason(key: str) -> dict[str, str]:

@@ -19,9 +19,9 @@ from appliance.cluster.config import Policy
 from appliance.cluster.names import slot_name
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
+from appliance.cluster.values import NodeRole
 from appliance.features.adopt.rules.survey import FACTS_LIMIT_S, TRIAL_LIMIT_S, WARNING, Survey
 from appliance.frozen import frozen, replace
-from appliance.ha.admission.bootstrap import with_safe_access
 from appliance.ha.admission.config import minimums_check
 from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
 from appliance.ha.model import conflicts
@@ -33,6 +33,7 @@ ACCEPTABLE = (
     STANDBY,
     NOT_KEPT,
     "adopt.certificate",
+    "adopt.failover",
     "adopt.https",
     "adopt.logical_slots",
     "adopt.pg_hba",
@@ -40,7 +41,9 @@ ACCEPTABLE = (
     "adopt.synchronous",
 )
 """The checks that an operator can override with `--accept`."""
-_LOSES_NO_DATA = frozenset({*ACCEPTABLE, "adopt.pending", "adopt.place"} - {STANDBY, "adopt.synchronous"})
+_LOSES_NO_DATA = frozenset(
+    {*ACCEPTABLE, "adopt.pending", "adopt.place"} - {STANDBY, "adopt.failover", "adopt.synchronous"}
+)
 _OF_ONE_HOST = frozenset({"member.unreachable", "config.parameters", "config.unexamined"})
 Step = Literal["begin", "release", "start", "undo", "finish"]
 
@@ -70,8 +73,7 @@ def command(request: AdoptRequest, context: RequestContext) -> AdoptionCommand:
     match request.step:
         case "begin":
             assert request.found is not None
-            document = with_safe_access(request.document, context.state)
-            return BeginAdoption(request.cluster, request.found, document, context.order)
+            return BeginAdoption(request.cluster, request.found, request.document, context.order)
         case "release":
             return AdvanceMember(request.member, Stage.RELEASED, at=context.order.at)
         case "start":
@@ -225,6 +227,7 @@ def policy_checks(
         yield Check("config.invalid", "", False, problems)
     yield minimums_check(state, policy)
     primary = surveys[found.primary]
+    yield from _new_failover(state, policy, primary)
     barred = [name for name in found.standbys if state.members[name].nofailover or state.members[name].nosync]
     count = (
         0 if policy.synchronous_mode == "off" else min(policy.synchronous_node_count, len(found.standbys) - len(barred))
@@ -240,3 +243,17 @@ def policy_checks(
         detail = f"commits wait for {primary.commits_need} of the standbys now, and for {count} afterwards"
         detail += f" (not for {', '.join(barred)}, because of the tag nofailover or nosync)" if barred else ""
         yield Check("adopt.synchronous", found.primary, count >= primary.commits_need, detail)
+
+
+def _new_failover(state: ClusterState, policy: Policy, primary: Survey) -> Iterator[Check]:
+    """Give asynchronous servers no automatic failover that they did not have, because it can lose commits."""
+    with_data = [member for member in state.members.values() if member.role is not NodeRole.WITNESS]
+    electable = sorted(member.name for member in with_data if not member.nofailover)
+    if primary.fails_over or policy.synchronous_mode != "off" or len(with_data) < 2 or not electable:
+        return
+    detail = (
+        "the servers have no automatic failover now, and one with asynchronous replication can lose acknowledged"
+        " commits; set bootstrap.config.synchronous_mode to quorum, or tags.nofailover to true on"
+        f" {', '.join(electable)}, and restart the node processes"
+    )
+    yield Check("adopt.failover", "", False, detail)

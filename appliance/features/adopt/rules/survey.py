@@ -49,5 +49,7 @@ class Survey:
     proposal: Mapping[str, object] = field(default_factory=dict)
     """`bootstrap.config` of its node.yml"""
     segment_mb: int = 16
+    fails_over: bool = False
+    """its old manager promotes a standby by itself"""
     host_settings: tuple[str, ...] = ()
     """the keys of its node.yml that every possible primary needs; also set on a member without data"""

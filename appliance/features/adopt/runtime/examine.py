@@ -9,6 +9,7 @@ from appliance.features.adopt.rules import admission
 from appliance.features.adopt.rules.admission import AdoptRequest
 from appliance.features.adopt.rules.survey import FACTS_LIMIT_S, SETTING, TRIAL_LIMIT_S, AskSurvey, Survey
 from appliance.frozen import replace
+from appliance.ha.admission.protections import new_cluster_checks
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check, first_failed
 from appliance.ha.model.requests import Request
@@ -34,6 +35,8 @@ def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> t
     wish = replace(wish, found=replace(found, accepted=codes), cluster=primary.cluster, document=document)
     invalid = admission.refusals(state, admission.command(wish, context)) if begun is None else ()
     checks += invalid or admission.policy_checks(state, read_policy(document), found, surveys)
+    if not invalid and begun is None:
+        checks += new_cluster_checks(document, context)
     if not invalid and (begun is None or begun.phase is AdoptionPhase.RELEASING):
         checks += admission.host_checks(state, found, surveys)
         failing = first_failed(admission.accepted(tuple(checks), frozenset(admission.ACCEPTABLE), begun))

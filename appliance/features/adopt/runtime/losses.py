@@ -7,6 +7,7 @@ from appliance.cluster.config import read_policy
 from appliance.config.model import NodeConfig
 from appliance.config.sections import variable_problem
 from appliance.features.adopt import environment
+from appliance.features.adopt.managers.patroni_config import is_unknown
 from appliance.features.adopt.rules.admission import NOT_KEPT
 from appliance.features.adopt.server import Server
 from appliance.postgres.config.settings import CONTROLLED, DEFAULTS, server_environment
@@ -16,10 +17,10 @@ _HIDDEN = re.compile(r"(?<![\w./-])(/home/|/root/|/run/user/)|\bsudo\b")
 """What the node's systemd unit hides or forbids."""
 _SIGNIFICANT = re.compile(
     r"postgresql\.(callbacks|on_\w+|pre_promote|before_stop|(parameters|pg_hba|pg_ident)_(primary|replica))"
-    r"|PATRONI_\*|slots|ignore_slots|failover|location"
+    r"|PATRONI_\*|slots|ignore_slots|failover|location|site|synchronous_\w+|maximum_lag_on_\w+|restapi\.verify_client"
     r"|(promote|follow|event_notification|failover_validation|child_nodes_disconnect)_command"
 )
-"""The keys of `adopt.not_kept` that affect more than the old manager itself."""
+"""The keys of `adopt.not_kept` that affect more than the old manager itself. So may any key that is not known."""
 _PLAN_AGAIN = "run `appliance adopt plan` again, and restart the node"
 
 
@@ -73,7 +74,9 @@ def _settings(config: NodeConfig, server: Server) -> Iterator[str]:
     assert config.adopt is not None
     running = server.running
     yield from (
-        f"{key} is not kept: {why}" for key, why in config.adopt.not_kept.items() if _SIGNIFICANT.fullmatch(key)
+        f"{key} is not kept: {why}"
+        for key, why in config.adopt.not_kept.items()
+        if _SIGNIFICANT.fullmatch(key) or (config.adopt.source == "patroni" and is_unknown(key))
     )
     if config.tls and server.client_ca not in {None, config.tls.ca} and not config.postgresql.client_ca:
         yield f"ssl_ca_file is replaced by tls.ca; set postgresql.client_ca to {server.client_ca}"

@@ -31,6 +31,8 @@ from appliance.postgres.util.errors import PostgresError, SettingsError
 from appliance.postgres.util.subprocesses import run
 
 _RESTORE_LIMIT_S = 3.0
+_MANUAL = ("pause", "failover")
+"""In `adopt.not_kept`, they say that Patroni is paused, or that repmgr fails over only on request."""
 _HISTORIES_TRIED = 16
 
 
@@ -80,6 +82,7 @@ def _facts(config: NodeConfig, server: Server) -> Survey:
         cluster=config.cluster,
         proposal=config.bootstrap.config,
         segment_mb=int(running["wal_segment_size"].replace("1GB", "1024").removesuffix("MB")),
+        fails_over=config.adopt.source in {"patroni", "repmgr"} and config.adopt.not_kept.keys().isdisjoint(_MANUAL),
         host_settings=host_settings(config),
     )
 

@@ -47,6 +47,7 @@ from appliance.features.backup.windows import target_in_words
 from appliance.features.withdrawals.examine import withdrawal_checks
 from appliance.frozen import replace
 from appliance.ha.admission.bootstrap import bootstrap_checks
+from appliance.ha.admission.protections import starts_alone
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.leader.backup_members import archiving_primary, expiry_member
 from appliance.ha.model import requests
@@ -177,7 +178,7 @@ def _bootstrap(wish: requests.Bootstrap, context: RequestContext, cluster: Clust
             wish, more = _with_config(wish, answer, context, cluster)
             checks += more
         elif answer.stored_config:
-            detail = "the backup's cluster configuration is not used, because --with-config is not given"
+            detail = "the backup's cluster configuration is not used, because of --without-config"
             checks.append(Check("restore.config", "", True, detail))
         if wish.plan is not None:
             checks.append(_passwords_check(keeps=wish.keep_passwords))
@@ -274,6 +275,7 @@ def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAcce
         *_damaged(answer, allowed=wish.allow_damage),
         *ways_back(answer.plan, member, context, cluster, unproven=unproven, until_s=until_s),
         *withdrawal_checks(state, member, end, cluster),
+        *starts_alone(state, context.policy),
         loss,
     )
 

@@ -119,6 +119,8 @@ class Keeper(Duty):
             name = sql.Identifier(database).as_string()
             if not session.ask("SELECT FROM pg_database WHERE datname = $1", database):
                 ask_long(session.wire, f"CREATE DATABASE {name}")
+                session.ask(f"REVOKE ALL ON DATABASE {name} FROM public")
+                session.ask(f"GRANT CONNECT, TEMPORARY ON DATABASE {name} TO pg_monitor")
             # Shards must be able to leave a worker whose nearly full disk has made it read-only.
             session.ask(f"ALTER ROLE CURRENT_USER IN DATABASE {name} SET default_transaction_read_only = off")
         if not self.sessions[database].ask(_VERSION):

@@ -97,6 +97,8 @@ class Process:
 
     version: Version = ()
     tracked: tuple[str, ...] = ()
+    is_pooled: bool = False
+    """its pool_mode is transaction; otherwise each client keeps its server connection"""
 
 
 @frozen
@@ -112,12 +114,14 @@ class Pools:
 
 def tracked_at_start(version: Version, route: Route, own: str) -> tuple[str, ...]:
     """The operator's list extends that of the router."""
-    names = sessions.tracked_parameters(version, has_module=not route.sessions.ignores_startup_parameters)
+    names = sessions.tracked_parameters(version, has_module=route.sessions.uses_module)
     return (*names, *sessions.parameter_names(setting_in(own, "track_extra_parameters") or ""))
 
 
-def why_unprotected(route: Route, process: Process) -> str:
-    return sessions.why_not_carried(process.version, process.tracked) or route.sessions.why_unprotected
+def process_at_start(name: str, version: Version, route: Route, own: str) -> Process:
+    tracked = tracked_at_start(version, route, own)
+    is_pooled = name != SESSIONS and not sessions.why_not_pooled(version, tracked, route.sessions)
+    return Process(version, tracked, is_pooled)
 
 
 def files_of(name: str, route: Route, options: Options, process: Process, pools: Pools, own: str) -> dict[str, str]:
@@ -130,6 +134,7 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
         offered = replace(offered, mode="refuse")
     if process.version < RELOAD_KEEPS_SERVERS:
         pools = Pools(Limits({}, 1))  # see limit_commands
+    connect_option = sessions.connect_option(process.version, process.tracked, offered, dedicated=not process.is_pooled)
     by_role = pools.limits.by_role
     named = [role for role in by_role if _NAMEABLE_ROLE.fullmatch(role)]
     text = _TEMPLATE.format(
@@ -138,21 +143,21 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
         limits=pools.limits,
         host=host,
         server_port=server_port,
-        connect_option=sessions.connect_option(process.version, process.tracked, offered, dedicated=name == SESSIONS),
+        connect_option=connect_option,
         users="".join(f"{role} = {_role_limit(by_role[role], own)}\n" for role in named),
         other_roles=max((count for role, count in by_role.items() if role not in named), default=1),
         port=options.port + ENDPOINTS.index(name),
         directory=Path(options.directory, name),
-        mode="session" if name == SESSIONS else "transaction",
+        mode="transaction" if process.is_pooled else "session",
     )
     if process.version >= (1, 20) and "extra_float_digits" not in process.tracked:
         text += "ignore_startup_parameters = extra_float_digits\n"  # a router of 0.4.0 has started it
-    text += driver_settings(process.version) + own + _overriding_settings(name, route, process, pools, own)
+    text += driver_settings(process.version) + own + _overriding_settings(route, process, pools, own)
     users = auth_file(route.verifiers, Path(options.directory, name, USERS))
     return {"ca.crt": route.ca, USERS: users, INI: f"{text}{' = '.join(MARKER)}\n"}
 
 
-def limit_commands(name: str, process: Process, pools: Pools, own: str) -> list[str]:
+def limit_commands(process: Process, pools: Pools, own: str) -> list[str]:
     """Return the commands that size the pools of an older PgBouncer without a reload. Its roles get equal parts."""
     if process.version >= RELOAD_KEEPS_SERVERS:
         return []
@@ -162,7 +167,7 @@ def limit_commands(name: str, process: Process, pools: Pools, own: str) -> list[
         "max_user_connections": max(1, pools.limits.for_pinned, sum(by_role.values()) // max(1, len(by_role))),
         "server_idle_timeout": 1 if pools.closes_idle and _sizes_pools(own) else 60,
     }
-    if name != SESSIONS:
+    if process.is_pooled:
         wanted["server_lifetime"] = 1 if pools.closes_busy and _sizes_pools(own) else 3600
     return [f"SET {key} = {value}" for key, value in wanted.items() if setting_in(own, key) is None]
 
@@ -176,17 +181,17 @@ def _role_limit(count: int, own: str) -> str:
     return f"max_user_connections={setting_in(own, 'max_user_connections') or count}"
 
 
-def _overriding_settings(name: str, route: Route, process: Process, pools: Pools, own: str) -> str:
+def _overriding_settings(route: Route, process: Process, pools: Pools, own: str) -> str:
     """Return the lines that follow those of local.ini."""
     text = sessions.tracking_line(process.tracked)
     sizes_pools = _sizes_pools(own)
     if pools.closes_idle and sizes_pools:
         text += "server_idle_timeout = 1\n"
-    if name == SESSIONS:
+    if not process.is_pooled:
         return text + _FRESH_SERVERS
     if pools.closes_busy and sizes_pools:
         text += "server_lifetime = 1\n"
     always_resets = setting_in(own, "server_reset_query_always") == "1" and setting_in(own, "server_reset_query") != ""
-    if why_unprotected(route, process) and not always_resets:
+    if not route.sessions.uses_module and not always_resets:
         text += sessions.RESET_SETTINGS
     return text

@@ -22,7 +22,7 @@ from appliance.node.routing.console import RELOAD_LIMIT_S, Row, Target
 from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, POLL_S, Control, address_of, backends, resolve
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
 from appliance.node.routing.pgbouncer_version import Version, parse_version, version_of
-from appliance.node.routing.sessions import drops_startup_parameters, parameter_names, why_closed
+from appliance.node.routing.sessions import drops_startup_parameters, parameter_names, why_not_pooled
 from appliance.node.routing.upkeep import Upkeep
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.files import differs
@@ -68,9 +68,8 @@ class Endpoint:
         self.abandoned: Mapping[str, tuple[int, ...]] = {}
         """by server in the route's `abandons`: the backends that its clients still have"""
         self.usage = Usage()
-        self.unprotected = ""
-        self.closed = ""
-        """why it refuses its clients instead of serving them unprotected"""
+        self.not_pooled = ""
+        """why this pooled port gives each client its own server connection"""
         self.problem, self.warning, self.clients, self.waiting = "", "", 0, 0
         self._changed, self._lock = Event(), Lock()
         self._adopt()
@@ -187,7 +186,7 @@ class Endpoint:
                 self._stop_logins()
             self._pause(route, left_s)
         self._refusals.observe(time.monotonic(), is_changing_server=moves or left_s > 0)
-        drains_sessions = self.name == SESSIONS and left_s > 0 and route.server in route.draining
+        drains_sessions = not self._process.is_pooled and left_s > 0 and route.server in route.draining
         if not drains_sessions:
             self._keep_idle_sessions()
         self._configure(route, own, moves=moves, is_orderly=is_orderly, is_paused=left_s > 0)
@@ -211,7 +210,7 @@ class Endpoint:
         now_s = time.monotonic()
         if self._drain_began_s is None:
             self._drain_began_s = now_s
-        patience_s = 0.0 if config.why_unprotected(route, self._process) else _MODULE_CLOSES_S
+        patience_s = _MODULE_CLOSES_S if route.sessions.uses_module else 0.0
         is_due = now_s - self._drain_began_s >= patience_s
         if is_due and not self._closes_idle_sessions and backends(self._control.servers()):
             self._closes_idle_sessions = True
@@ -235,7 +234,7 @@ class Endpoint:
     def _configure(self, route: Route, own: str, *, moves: bool, is_orderly: bool, is_paused: bool) -> None:
         last = self._last
         old_logins = self._old_logins
-        if self.name != SESSIONS:  # a session keeps its server connection anyway
+        if self._process.is_pooled:  # a session keeps its server connection anyway
             old_logins.observe(route.verifiers)
         refused_pins = self._pools is not None and self._pools.refuses_pins
         if self._pools is None or not is_paused:
@@ -248,7 +247,7 @@ class Endpoint:
         outdated = last is not None and (last.settings, last.refuses_writes) != (route.settings, route.refuses_writes)
         databases = {ALL_DATABASES} if outdated or old_logins.reconnect_is_due else self._migrated(route)
         outdated = bool(databases)
-        limits = config.limit_commands(self.name, self._process, self._pools, own)
+        limits = config.limit_commands(self._process, self._pools, own)
         if files != self._loaded or outdated or old_logins.keeps_servers != self._keeps_servers:
             marks_differently = last is not None and last.sessions != route.sessions
             marks_differently = marks_differently or refused_pins != self._pools.refuses_pins
@@ -264,12 +263,11 @@ class Endpoint:
         self._limits = limits
         self.usage = self._demand.usage
         if self.name != SESSIONS:
-            self.closed = why_closed(self.version, self._process.tracked, route.sessions)
-            self.unprotected = "" if self.closed else config.why_unprotected(route, self._process)
+            self.not_pooled = why_not_pooled(self.version, self._process.tracked, route.sessions)
 
     def _migrated(self, route: Route) -> set[str]:
         """Return the databases of this PgBouncer whose shared statements are outdated."""
-        shares_statements = self.name != SESSIONS and not config.why_unprotected(route, self._process)
+        shares_statements = self._process.is_pooled and route.sessions.uses_module
         if self._last is None or not shares_statements:
             return set()
         if databases := migrated(self._last.migrations, route.migrations):
@@ -292,6 +290,7 @@ class Endpoint:
         control = self._control
         if self._must_restart(route, own):
             child.kill(control.file)
+            self._pid = 0
         try:
             pools = control.pools()
         except PostgresUnreachable:
@@ -300,24 +299,27 @@ class Endpoint:
                 raise
             child.kill(control.file)
             child.require_free(self._options.host, self._port)
-            version = version_of(self._options.pgbouncer)
-            process = Process(version, config.tracked_at_start(version, route, own))
+            process = config.process_at_start(self.name, version_of(self._options.pgbouncer), route, own)
             self._write(files_of(self.name, route, self._options, process, self._demand.pools(route), own))
             child.start(self._options.pgbouncer, control)
             pools = []
         if control.pid != self._pid:
             version = parse_version(control.run("SHOW VERSION")[0]["version"])
-            self._process = Process(version, parameter_names(control.setting("track_extra_parameters")))
+            tracked = parameter_names(control.setting("track_extra_parameters"))
+            self._process = Process(version, tracked, is_pooled=control.setting("pool_mode") != "session")
             self._pid, self._loaded, self._last = control.pid, {}, None
             control.drop_timer()
             control.await_logins()
+            if self._must_restart(route, own):  # an earlier router has left it
+                self._keep_running(route, own)
+                return
         self._unanswered = 0
         self.waiting = sum(int(pool["cl_waiting"]) for pool in pools)
         self._waited_s = 0 if control.paused else max((int(pool["maxwait"]) for pool in pools), default=0)
         self.clients = self.waiting + sum(int(pool["cl_active"]) for pool in pools)
         self._demand.observe(pools, time.monotonic())
         self._upkeep.step(time.monotonic(), pools, paused=control.paused or route.paused_until_s > time.monotonic())
-        if self.name != SESSIONS:
+        if self._process.is_pooled:
             self._observe_pins(route, pools)
 
     def _observe_pins(self, route: Route, pools: Sequence[Row]) -> None:
@@ -328,12 +330,20 @@ class Endpoint:
             pins.limit(pools, share_is_used_up=route.sessions_full)
 
     def _must_restart(self, route: Route, own: str) -> bool:
-        """Return whether PgBouncer would ignore start-up parameters that a new one refuses."""
-        if not route.sessions.ignores_startup_parameters:
+        """Return whether PgBouncer has the wrong pool mode, or ignores start-up parameters that a new one refuses.
+
+        After a mere reload to another pool mode, a connected client would go on without its session's state.
+        """
+        if not self._pid:
             return False
-        lists = (self._process.tracked, config.tracked_at_start(self.version, route, own))
-        running, new = (drops_startup_parameters(self.version, names, route.sessions) for names in lists)
-        return running and not new
+        running = self._process
+        new = config.process_at_start(self.name, self.version, route, own)
+        if running.is_pooled != new.is_pooled:
+            return True
+        if running.is_pooled and why_not_pooled(self.version, running.tracked, route.sessions):
+            return True
+        drops = [drops_startup_parameters(self.version, each.tracked, route.sessions) for each in (running, new)]
+        return drops == [True, False]
 
     def _write(self, files: Mapping[str, str]) -> None:
         """Overwrite in place and without a sync, so that a full or slow disk does not prevent a failover."""

@@ -20,7 +20,7 @@ from appliance.features.router.token import why_outdated
 from appliance.frozen import replace
 from appliance.ha.model.session_module import ALL_DATABASES
 from appliance.node.routing.control import MOST_BACKENDS
-from appliance.node.routing.sessions import GIVE_UP, Sessions
+from appliance.node.routing.sessions import Sessions
 from appliance.postgres.util.files import read_text
 
 _SETTLE_S = 10.0
@@ -135,10 +135,7 @@ class Follower:
             elif channel.view.schema_changes is not None:
                 self._migrations[channel.place.postgres] = {ALL_DATABASES: channel.view.schema_changes}
             self._pinned[channel.place.postgres] = channel.pinned.pids
-        offered, writes = self._offer_of(self.stored.primary), self._endpoints[0]
-        protects = writes.applied is not None and not writes.unprotected and not writes.closed
-        if protects and not offered.why_unprotected:
-            offered = replace(offered, was_protected=True)
+        offered = self._offer_of(self.stored.primary)
         if offered != self.stored.sessions:
             self.stored = replace(self.stored, sessions=offered)
 
@@ -180,8 +177,8 @@ class Follower:
     def _with_offer(self, name: str, route: Route) -> Route:
         """Add what the route's own server offers. Without its grant, the endpoint keeps the last one."""
         offered = self._offer_of(route.server)
-        if name == SESSIONS:  # it shares nothing, so it stays open
-            offered = replace(offered, required=False, was_protected=False)
+        if name == READS and not self.stored.sessions.has_module:  # otherwise each move would change the pool mode
+            offered = replace(offered, has_module=False)
         route = replace(
             route,
             sessions=offered,
@@ -219,7 +216,8 @@ class Follower:
             version=__version__,
             pgbouncer=".".join(map(str, endpoints[0].version)),
             problem=next(filter(None, self._problems(routes[WRITES])), ""),
-            unprotected=next(filter(None, (each.unprotected for each in endpoints)), ""),
+            unprotected="pooled_sessions is off" if self.stored.sessions.mode == "off" else "",
+            not_pooled=next(filter(None, (each.not_pooled for each in endpoints)), ""),
             client_sslmode=endpoints[0].client_sslmode,
             pinned=sum(each.usage.pinned for each in endpoints),
             pgbouncer_update=self._updates.update.value,
@@ -236,11 +234,7 @@ class Follower:
         for name in (WRITES, READS):
             self._log(name, "holding" if routes[name].paused_until_s else f"to {routes[name].server}")
         if all(each.version for each in endpoints):
-            shared = f"clients share their settings, role and locks, because {status.unprotected}; use the session port"
-            if any(each.closed for each in endpoints):
-                self._log("pooled ports", "clients are refused")
-            else:
-                self._log("pooled ports", shared if status.unprotected else "each client keeps its own settings")
+            self._log("pooled ports", _pooling(status))
         if status.problem or "problem" in self._logged:
             self._log("problem", status.problem or "none")
 
@@ -253,9 +247,6 @@ class Follower:
 
     def _problems(self, writes: Route) -> Iterator[str]:
         """Yield them with the most serious first. An empty text is none."""
-        for each in self._endpoints:
-            if each.closed:
-                yield f"the port for {each.name} is closed, because {each.closed}; {GIVE_UP}"
         for each in self._endpoints:
             yield each.problem or each.refusal or each.warning
         yield self.problem
@@ -278,3 +269,11 @@ class Follower:
         if self._logged.get(subject) != text:
             self._logged[subject] = text
             log(f"{subject}: {text}")
+
+
+def _pooling(status: Status) -> str:
+    if status.not_pooled:
+        return f"each client gets its own server connection, because {status.not_pooled}"
+    if status.unprotected:
+        return f"clients share their settings, role and locks, because {status.unprotected}"
+    return "each client keeps its own settings"

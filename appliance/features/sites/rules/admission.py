@@ -20,6 +20,7 @@ from appliance.cluster.values import NodeRole, Position
 from appliance.features.link.rules.admission import applies
 from appliance.features.sites.facts import slots_of
 from appliance.frozen import frozen
+from appliance.ha.admission.protections import starts_alone, unlogged_tables
 from appliance.ha.admission.spec import ADMIN, LINKS, OperationSpec, RequestContext
 from appliance.ha.agent.sites import ANSWER_TTLS, heard_card, is_up
 from appliance.ha.election.eligibility import leader_candidates, voters
@@ -82,7 +83,9 @@ def _switchover_checks(request: SiteSwitchover, context: RequestContext) -> tupl
     if not is_up(state, context.linked):
         return (Check("link.down", "", False, f"{site.peer} does not answer; see `appliance link status`"),)
     stops = applies(context, _begin(request, context), "site.busy", f"{state.primary} can be stopped")
-    return (stops, *_peer_checks(request, context, site)) if stops.ok else (stops,)
+    if not stops.ok:
+        return (stops,)
+    return (stops, *_peer_checks(request, context, site), *unlogged_tables(state, context.reports))
 
 
 def _peer_checks(request: SiteSwitchover, context: RequestContext, site: Site) -> Iterator[Check]:
@@ -133,7 +136,9 @@ def _force_checks(request: ForceRequest, context: RequestContext) -> tuple[Check
     checks = [_stopped_check(request, context, site)]
     if checks[0].ok:
         checks.append(applies(context, _force(request, context), "site.busy", "the term can be raised"))
-    return (*_loss_checks(context, site), *checks) if request.promote else tuple(checks)
+    if not request.promote:
+        return tuple(checks)
+    return (*_loss_checks(context, site), *checks, *starts_alone(state, context.policy))
 
 
 def _stopped_check(request: ForceRequest, context: RequestContext, site: Site) -> Check:

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from appliance.cluster.config import read_policy
+from appliance.cluster.state import ClusterState
 from appliance.features.backup.jobs.space import available_bytes
 from appliance.features.upgrade.current.checks import keep_current_checks
 from appliance.features.upgrade.current.contents import listed
@@ -17,8 +18,11 @@ from appliance.features.upgrade.jobs.server import Server, own_server, with_serv
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.features.upgrade.rules.messages import UpgradeChecked
 from appliance.frozen import replace
+from appliance.ha.model import protections
 from appliance.ha.model.checks import Check
+from appliance.ha.model.commit_wait import BUILD, CommitWait
 from appliance.ha.model.free_space import least_stored_bytes
+from appliance.ha.model.protections import Host, Subject
 from appliance.postgres.config import modules
 from appliance.postgres.config.check_values import refused_values
 from appliance.postgres.config.repair import refused_line
@@ -139,22 +143,24 @@ def _archive(spec: UpgradeSpec, server: Server) -> _Found:
 
 
 def _commit_wait(spec: UpgradeSpec) -> _Found:
-    mode, major = read_policy(spec.plan.document).commit_wait, spec.new.major
-    is_used = mode == "required" or (mode == "auto" and modules.find_module(modules.COMMIT_WAIT, spec.old.major))
-    if is_used and not modules.find_module(modules.COMMIT_WAIT, major):
-        risk = f"PostgreSQL {major} has no commit wait module, so a failover could lose cancelled commits"
-        remedy = f"run `appliance commit-wait build --bin-dir {spec.new.directory}` as root"
-        yield "upgrade.programs", mode != "required", f"{risk}; {remedy}"
+    """Read the table of protections as it would be on the new version."""
+    policy = read_policy(spec.plan.document)
+    if policy.commit_wait == "off":
+        return
+    host = Host(commit_wait=CommitWait(problem=modules.why_unusable(modules.COMMIT_WAIT, spec.new)))
+    for gap in protections.missing(Subject(ClusterState(), policy, spec.plan.document), [host]):
+        accept = "to accept the risk, run `appliance config set commit_wait=off`"
+        yield "upgrade.programs", False, f"{gap.risk}; {_build(spec)}; {accept}"
 
 
 def _sessions(spec: UpgradeSpec) -> _Found:
-    is_wanted = read_policy(spec.plan.document).pooled_sessions != "off"
-    was_installed = modules.find_module(modules.SESSIONS, spec.old.major) is not None
-    if is_wanted and was_installed and not modules.find_module(modules.SESSIONS, spec.new.major):
-        effect = "be refused" if spec.needs_session_module else "share their settings"
-        risk = f"PostgreSQL {spec.new.major} has no session module, so pooled clients would {effect}"
-        remedy = f"run `appliance commit-wait build --bin-dir {spec.new.directory}` as root"
-        yield "upgrade.programs", not spec.needs_session_module, f"{risk}; {remedy}"
+    if spec.needs_session_module and (problem := modules.why_unusable(modules.SESSIONS, spec.new)):
+        risk = f"each pooled client would need its own server connection, because {problem}"
+        yield "upgrade.programs", False, f"{risk}; {_build(spec)}"
+
+
+def _build(spec: UpgradeSpec) -> str:
+    return f"run `{BUILD} --bin-dir {spec.new.directory}` as root"
 
 
 def _replication(spec: UpgradeSpec, server: Server) -> _Found:

@@ -40,7 +40,7 @@ class UpgradeSpec:
     """the new version already runs on the primary"""
     keep_current: bool = False
     needs_session_module: bool = False
-    """without it, the new version would get no pooled clients"""
+    """without it, the pooled ports would stop pooling by transaction"""
 
     @property
     def old(self) -> Binaries:

@@ -24,6 +24,7 @@ from appliance.features.upgrade.rules.messages import DIGESTS_FORMAT, EXAMINE_LI
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.config import config_checks
 from appliance.ha.admission.joint import Share, joint_checks, jointly
+from appliance.ha.admission.protections import starts_alone
 from appliance.ha.admission.spec import Needs, OperationSpec, RequestContext
 from appliance.ha.election.sync_selection import may_be_waited_for
 from appliance.ha.leader import upgrade as leader
@@ -232,6 +233,7 @@ def _plan_checks(context: RequestContext, plan: UpgradePlan) -> Iterator[Check]:
     without = without if plan.primary else "no standby is kept back, so a rollback would copy this site again"
     yield Check("upgrade.keep_back", "", not problem, problem or (back if plan.kept else without))
     yield runs_owner_code(_OWNER_CODE)
+    yield from starts_alone(state, context.policy)
     if plan.document != state.config.document:
         found = config_checks(state, plan.document, None, context.right, context.election_max_s)
         yield from (check for check in found if not check.ok)

@@ -8,7 +8,9 @@ from appliance.cluster.refusal import Refusal
 from appliance.cluster.zones.commands import DropLost, SetZoneOut
 from appliance.cluster.zones.members import members_in
 from appliance.cluster.zones.steps import out_refused
-from appliance.frozen import frozen, replace
+from appliance.frozen import frozen
+from appliance.ha.admission.maintenance import why_commits_would_block
+from appliance.ha.admission.protections import unlogged_tables
 from appliance.ha.admission.spec import ADMIN, ZONES, OperationSpec, RequestContext
 from appliance.ha.election.eligibility import describe, initialised_check, switchover_checks
 from appliance.ha.model import conflicts
@@ -46,17 +48,15 @@ def _zone_checks(request: ZoneRequest, context: RequestContext) -> tuple[Check, 
         initialised_check(state),
         Check("quorum.kept", "", has_quorum, f"{up} of the {len(left)} voters outside zone {zone} are up"),
     ]
-    if context.policy.synchronous_mode_strict:
-        serving = {n: m for n, m in state.members.items() if n not in inside and m.maintenance is None}
-        problem = synchronous.too_much(
-            replace(state, members=serving), replace(context.policy, synchronous_node_count=1)
-        )
+    if synchronous.is_strict(state, context.policy):
+        problem = why_commits_would_block(state, inside)
         checks.append(Check("sync.strict", "", problem is None, problem or "commits will not block without this zone"))
     if state.primary in inside:
         found = switchover_checks(state, context.reports, context.policy, "")
         failed = refusal(tuple(check for check in found if check.candidate not in inside))
         detail = "will switch over first" if failed is None else f"cannot switch over: {describe(failed)}"
         checks.append(Check("maintenance.hand_over", state.primary or "", failed is None, detail))
+        checks += unlogged_tables(state, context.reports)
     return tuple(checks)
 
 

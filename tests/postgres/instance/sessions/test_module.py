@@ -6,7 +6,7 @@ import psycopg
 import pytest
 from psycopg import errors
 
-from appliance.node.routing.sessions import PIECES
+from appliance.node.routing.sessions import PIECES, Sessions
 from tests.lab.host import wait_until
 
 
@@ -98,18 +98,13 @@ def test_carried_values_stay_out_of_the_log_and_of_pg_stat_activity(rig):
     assert piece not in rig.server.log() + str(rig.server.sql("SELECT query FROM pg_stat_activity"))
 
 
-def test_only_clients_with_state_are_disconnected_by_a_server_without_the_module(rig):
-    stateful, plain = rig.client(), rig.client(application_name="web")
+def test_no_client_goes_on_without_its_state_on_a_server_without_the_module(rig):
+    stateful = rig.client()
     stateful.execute("SET search_path = tenant")
-    plain.execute("SELECT 1")
-    pid = rig.endpoint()._control.pid
     rig.restart(with_module=False)
     with pytest.raises(psycopg.OperationalError):
         stateful.execute("SHOW search_path")
-    if rig.endpoint().version >= (1, 26):
-        assert value(plain, "SHOW application_name") == "web"
-    else:  # it would accept a start-up parameter, and ignore it
-        assert rig.endpoint()._control.pid != pid
+    if rig.endpoint().version < (1, 26):  # it would accept a start-up parameter, and ignore it
         with pytest.raises(psycopg.OperationalError, match="unsupported startup parameter"):
             rig.client(options="-c search_path=tenant")
 
@@ -121,29 +116,36 @@ def test_a_router_that_has_not_heard_of_the_missing_module_serves_no_client(rig)
         rig.client(connect_timeout=2).execute("SET synchronous_commit = off")
 
 
-def test_clients_from_before_the_module_stay_connected_and_become_protected(rig):
+def test_a_port_pools_by_transaction_once_the_module_is_there(rig):
     rig.restart(with_module=False)
-    rig.follow(connections=1)
-    old, older = rig.client(application_name="old"), rig.client()
-    old.execute("SELECT 1")
+    old = rig.client()
+    old.execute("SET app.tenant = 'old'")
     rig.restart()
-    new = rig.client()
-    new.execute(f"SET app.tenant = '{'n' * 300}'")
-    assert value(old, "SHOW app.tenant") == ""
-    old.execute(f"SET app.tenant = '{'n' * 299}o'")
-    for _ in range(2):
-        assert [value(each, "SHOW app.tenant")[-1:] for each in (new, older, old)] == ["n", "", "o"]
-    assert value(old, "SHOW application_name") == "old"
+    with pytest.raises(psycopg.OperationalError):
+        old.execute("SHOW app.tenant")
+    assert (rig.endpoint().not_pooled, rig.console().setting("pool_mode")) == ("", "transaction")
+
+
+@pytest.mark.parametrize(
+    ("pgbouncer", "with_module", "cause"),
+    [("1.24", False, "without the session module"), ("installed", True, "older than 1.24")],
+    indirect=["pgbouncer"],
+)
+def test_an_unprotected_port_gives_each_client_its_own_connection(rig, with_module, cause):
+    rig.restart(with_module=with_module)
+    clients = {tenant: rig.client() for tenant in "ab"}
+    for tenant, client in clients.items():
+        client.execute(f"SET app.tenant = '{tenant}'")
+    assert [value(each, "SHOW app.tenant") for each in clients.values()] == ["a", "b"]
+    assert cause in rig.endpoint().not_pooled
 
 
 @pytest.mark.parametrize("pgbouncer", ["1.24", "installed"], indirect=True)
-def test_without_the_module_no_client_weakens_the_commits_of_another(rig):
-    rig.restart(with_module=False)
-    rig.follow(connections=1)
+def test_with_shared_sessions_no_client_weakens_the_commits_of_another(rig):
+    rig.follow(connections=1, sessions=Sessions("off"))
     job, other = rig.client(), rig.client()
     job.execute("SET synchronous_commit = off")
     assert value(other, "SHOW synchronous_commit") == "on"
-    assert rig.endpoint().unprotected
 
 
 def test_start_up_parameters_hold_on_both_ports_and_reset_returns_to_them(rig):

@@ -1,49 +1,13 @@
 """A server connection's check for the module needs no privilege, and leaves nothing behind."""
 
-import shutil
-import subprocess
-import tempfile
-from pathlib import Path
-from unittest.mock import patch
-
 import psycopg
 import pytest
 
-from appliance.features.commit_wait import build
-from appliance.node.routing.sessions import Sessions
-from appliance.postgres.config import modules
-from tests.compatibility.releases import RELEASES, NoHistoryError, source_archive
-from tests.harness import commit_wait as built
-
-SOURCE = "appliance/features/sessions/module"
 HARDEN = "REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA pg_catalog FROM PUBLIC"
 
 
-@pytest.fixture(scope="module", params=["current", pytest.param("0.5.0", marks=pytest.mark.slow)])
-def libraries(request, libraries, server, scratch):
-    if request.param == "current":
-        yield libraries
-        return
-    sources = Path(tempfile.mkdtemp(dir=scratch))
-    own = built.DIRECTORY / f"check-{sources.name}"
-    try:
-        with built.as_root():
-            archive = source_archive(next(release for release in RELEASES if release.version == request.param))
-    except NoHistoryError as error:
-        pytest.skip(str(error))
-    subprocess.run(["tar", "-x", "-C", sources, SOURCE], input=archive, check=True)
-    with built.as_root(), patch.dict(build.SOURCES, {modules.SESSIONS: sorted((sources / SOURCE).iterdir())}):
-        old, _ = build.build(modules.SESSIONS, server, own, download=True)
-    assert modules.revision_of(old) < modules.SESSIONS_REVISION
-    yield [old, *libraries[1:]]
-    with built.as_root():
-        shutil.rmtree(own)
-
-
 @pytest.mark.parametrize("port", ["writes", "sessions"])
-@pytest.mark.parametrize("needs_interval", [False, True])
-def test_clients_are_served_with_unchanged_settings(rig, port, needs_interval):
-    rig.follow(sessions=Sessions("refuse", has_module=True, needs_check_interval=needs_interval))
+def test_clients_are_served_with_unchanged_settings(rig, port):
     rig.administer(HARDEN)
     first, second = rig.client(port), rig.client(port)
     assert first.execute("SHOW exit_on_error").fetchone() == ("off",)

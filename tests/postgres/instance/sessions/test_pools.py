@@ -4,6 +4,7 @@ import pytest
 
 from appliance.features.router.process import child
 from appliance.features.router.process.config import INI
+from appliance.node.routing.sessions import Sessions
 from tests.harness.router import Clients
 from tests.lab.host import wait_until
 
@@ -22,6 +23,8 @@ def servers(rig, database="postgres"):
 @pytest.mark.parametrize("pgbouncer", ["1.24", pytest.param("installed", marks=pytest.mark.slow)], indirect=True)
 def test_a_busy_database_makes_room_for_its_roles_other_one_and_for_another_router(rig):
     rig.administer("CREATE DATABASE mail")
+    if rig.options.pgbouncer == "pgbouncer":  # before 1.24, it pools only without protection
+        rig.follow(sessions=Sessions("off"))
     rig.follow(connections=8)
     with load(rig) as first:
         wait_until(lambda: servers(rig) == 8, 20, "it has the whole grant")
@@ -43,7 +46,7 @@ def test_another_grant_keeps_the_server_connections(rig):
 
 
 @pytest.mark.slow
-def test_a_pgbouncer_that_an_older_router_has_started_keeps_its_clients_and_accepts_pgjdbc(rig):
+def test_a_pgbouncer_that_an_older_router_has_started_unprotected_is_replaced(rig):
     directory = rig.server.root / "r/writes"
     directory.mkdir()
     (directory / "users.txt").write_text(f'"app" "{rig.verifiers()["app"]}"\n')
@@ -55,4 +58,4 @@ def test_a_pgbouncer_that_an_older_router_has_started_keeps_its_clients_and_acce
     child.start(rig.options.pgbouncer, rig.console())
     pid = child.pid_at(rig.console().file)
     assert rig.client(options="-c extra_float_digits=3").execute("SELECT 1").fetchone() == (1,)
-    assert (child.pid_at(rig.console().file), "was started without" in rig.endpoint().unprotected) == (pid, True)
+    assert (child.pid_at(rig.console().file) == pid, rig.endpoint().not_pooled) == (False, "")

@@ -1,4 +1,4 @@
-"""An upgraded host notices the session module of an earlier release, and uses it until it has the new one."""
+"""An upgraded host notices the session module of an earlier release, and asks for a restart once it has the new one."""
 
 import shutil
 import subprocess
@@ -32,14 +32,14 @@ def test_the_module_of_an_earlier_release_is_reported_and_replaced(copies, serve
     with built.as_root(), patch.dict(build.SOURCES, {modules.SESSIONS: sorted((tmp_path / SOURCE).iterdir())}):
         build.build(modules.SESSIONS, server, own, download=True)  # it passes this release's trial
     monkeypatch.setenv(modules.VARIABLE, str(own))
-    monkeypatch.setattr(modules, "_PACKAGED", packaged)
+    monkeypatch.setattr(modules, "PACKAGED", packaged)
     member, module = copies("pg1"), SessionModule(tmp_path)
     module.configure(wanted=True)
 
     def observed():
         module.check(server, at_once=True)
         module.observe(member.seen(), has_poolers=True)
-        return module.seen.loaded, module.seen.outdated, list(module.pending)
+        return module.seen.loaded, not module.seen.pins, list(module.pending)
 
     member.start(environment=module.environment({}, server, None))
     assert observed() == (True, True, []), "a restart would not help"

@@ -1,8 +1,6 @@
 """Hung logins, unused databases and abandoned queries, behind a router's PgBouncer and behind a member's."""
 
-import shutil
 import socket
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -14,15 +12,10 @@ import pytest
 
 from appliance.cli.handlers.proxies import _pgbouncer
 from appliance.config.model import NodeConfig
-from appliance.features.commit_wait import build
 from appliance.node.routing.console import Console
-from appliance.node.routing.logins import read_needs_check_interval
 from appliance.node.routing.pooler import Pooler
 from appliance.node.routing.sessions import Sessions
 from appliance.node.routing.targets import Destination
-from appliance.postgres.config import modules
-from tests.compatibility.releases import RELEASES, NoHistoryError, source_archive
-from tests.harness import commit_wait as built
 from tests.harness.places import free_ports
 from tests.lab.host import wait_until
 from tests.postgres.instance.bouncer import Bouncer
@@ -64,7 +57,7 @@ class Port:
         pooler.follow(Destination(1, rig.route.server, sessions=rig.route.sessions))
         wait_until(lambda: pooler.problem, 20, "it has written the files")
         with patch("appliance.cli.handlers.proxies.version_of", return_value=(1, 24)):
-            text = f"{_pgbouncer(config)}pool_mode = {kind.removeprefix('member ')}\n"
+            text = _pgbouncer(config) + ("pool_mode = session\n" if kind == "member session" else "")
         bouncer = Bouncer(config.pgbouncer_dir, config.pgbouncer.port, text, program=rig.options.pgbouncer)
         stack.callback(bouncer.stop)
         stack.callback(pooler.thread.join, 10)
@@ -177,12 +170,6 @@ def test_short_lived_clients_of_a_busy_database_share_one_connection(port, kind)
     assert len(backends) == 1
 
 
-def offer(rig, mode):
-    """Tell the router what a member would."""
-    needs = read_needs_check_interval(rig.server.monitor)
-    rig.follow(sessions=Sessions(mode, rig.route.sessions.has_module, needs_check_interval=needs))
-
-
 def abandon(rig, opened, query, condition):
     """Close the socket during a query, as a client does at its timeout."""
     with opened.connect() as client:
@@ -203,7 +190,6 @@ def expect_abandoned_queries_to_end(rig, opened):
 def expect_the_operators_value_to_stay(rig, opened):
     for value in ("0", "7s"):
         rig.administer(f"ALTER ROLE app SET {INTERVAL} = '{value}'")
-        offer(rig, rig.route.sessions.mode)
         opened.console.run("RECONNECT")
         wait_until(lambda value=value: opened.ask(f"SHOW {INTERVAL}") == value, 20, "it has a new connection")
         assert [opened.ask(f"SHOW {INTERVAL}") for _ in range(3)] == [value] * 3
@@ -217,7 +203,7 @@ def test_abandoned_queries_end(rig, port, kind, protection):
     elif protection == "off":
         rig.follow(sessions=Sessions("off", has_module=True))
     else:
-        offer(rig, "report")
+        rig.follow(sessions=Sessions("report", has_module=True))
     opened = port(kind)
     expect_abandoned_queries_to_end(rig, opened)
     assert rig.client("direct").execute(f"SHOW {INTERVAL}").fetchone() == ("0",)
@@ -227,30 +213,6 @@ def test_abandoned_queries_end(rig, port, kind, protection):
 @pytest.mark.parametrize("pgbouncer", ["installed"], indirect=True)
 def test_abandoned_queries_end_with_the_installed_pgbouncer(rig, port):
     expect_abandoned_queries_to_end(rig, port("writes"))
-
-
-@pytest.mark.parametrize("kind", ["writes", "sessions", "member transaction"])
-def test_abandoned_queries_end_with_the_module_of_an_earlier_release(rig, port, server, kind, tmp_path):
-    source = "appliance/features/sessions/module"
-    try:
-        with built.as_root():
-            archive = source_archive(next(release for release in RELEASES if release.version == "0.5.0"))
-    except NoHistoryError as error:
-        pytest.skip(str(error))
-    subprocess.run(["tar", "-x", "-C", tmp_path, source], input=archive, check=True)
-    with built.as_root(), patch.dict(build.SOURCES, {modules.SESSIONS: sorted((tmp_path / source).iterdir())}):
-        library, _ = build.build(modules.SESSIONS, server, tmp_path / "old", download=True)
-    rig._libraries = [Path(shutil.copy(library, rig.server.root)), *rig._libraries[1:]]
-    with built.as_root():
-        shutil.rmtree(tmp_path / "old")
-    rig.restart()
-    offer(rig, "report")
-    opened = port(kind)
-    expect_abandoned_queries_to_end(rig, opened)
-    with opened.connect() as one, opened.connect() as other:
-        one.execute("SET work_mem = '7MB'")
-        assert other.execute("SHOW work_mem").fetchone() != ("7MB",)
-    expect_the_operators_value_to_stay(rig, opened)
 
 
 def test_a_members_pooler_in_session_mode_still_resets_everything(rig, port):
@@ -274,7 +236,7 @@ def test_a_members_pooler_in_session_mode_still_resets_everything(rig, port):
 @pytest.mark.parametrize("protection", ["report", "off"])
 def test_a_commit_keeps_waiting_for_its_standby_after_its_client_has_left(rig, port, protection):
     """If the backend ended, others would see a row that a failover could lose."""
-    offer(rig, protection)
+    rig.follow(sessions=Sessions(protection, has_module=True))
     rig.administer("CREATE TABLE written (); GRANT ALL ON written TO app")
     opened = port("writes")
     assert opened.ask(f"SHOW {INTERVAL}") == "1s"

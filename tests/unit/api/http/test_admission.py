@@ -72,6 +72,9 @@ def test_the_documentation_needs_no_other_host(http):
     assert [http.get(path).status_code for path in re.findall(r'"(/api/[^"]+)"', page.text)] == [200] * 3
 
 
+ANY_CERTIFICATE = Config(1, {"api_certificates": "any"})
+
+
 def pause(url, ca, own=None):
     context = ssl.create_default_context(cafile=ca)
     if own is not None:
@@ -82,7 +85,7 @@ def pause(url, ca, own=None):
 def test_a_certificate_of_the_cluster_is_a_right_unless_its_member_was_removed(node, tmp_path):
     issued = Certificates(tmp_path)
     tls = issued.member("pg1")
-    node.value = replace(node.value, state=state(removed=frozenset({"pg9"})))
+    node.value = replace(node.value, state=state(removed=frozenset({"pg9"}), config=ANY_CERTIFICATE))
     with serving(node, encryption=Encryption(tls.cert, tls.key, tls.ca)) as url:
         assert [pause(url, tls.ca, own) for own in (None, issued.member("pg9"), issued.member("ann"))] == [
             401,
@@ -94,10 +97,18 @@ def test_a_certificate_of_the_cluster_is_a_right_unless_its_member_was_removed(n
     assert [request.requester for request in node.requests] == ["certificate of ann from 127.0.0.1"]
 
 
+def test_by_default_only_a_members_certificate_is_a_right(node, tmp_path):
+    issued = Certificates(tmp_path)
+    tls = issued.member("pg1")
+    with serving(node, encryption=Encryption(tls.cert, tls.key, tls.ca)) as url:
+        assert [pause(url, tls.ca, issued.member(name)) for name in ("ann", "pg2")] == [401, 200]
+
+
 def test_new_files_are_served_once_they_fit_together(node, tmp_path):
     old, new = Certificates(tmp_path / "old"), Certificates(tmp_path / "new")
     tls, following = old.member("pg1"), new.member("pg1")
     encryption = Encryption(tls.cert, tls.key, tls.ca)
+    node.value = replace(node.value, state=state(config=ANY_CERTIFICATE))
     with serving(node, encryption=encryption) as url:
         tls.cert.write_bytes(following.cert.read_bytes())
         encryption.renew()

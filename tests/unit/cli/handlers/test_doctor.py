@@ -28,7 +28,7 @@ def test_an_inactive_member_slot_is_expected_on_a_standby(me, slot, ok):
 
 @pytest.mark.parametrize(
     ("count", "mode", "k", "codes"),
-    [(3, "quorum", 1, []), (2, "off", 0, ["cluster.few_voters", "sync.off"]), (5, "on", 1, ["sync.low_count"])],
+    [(3, "quorum", 1, []), (2, "off", 0, ["cluster.few_voters"]), (5, "on", 1, ["sync.low_count"])],
 )
 def test_a_weak_topology_is_only_advice(count, mode, k, codes):
     view = {"problems": [], "primary": "pg1", "sync": {"mode": mode, "k": k}}

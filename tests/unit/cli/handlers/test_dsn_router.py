@@ -83,18 +83,3 @@ def test_only_a_terminal_is_told_of_the_other_port(dsn, monkeypatch):
 @pytest.mark.parametrize(("routers", "warns"), [([router("disable")], True), ([router("require")], False), ([], False)])
 def test_a_ca_for_a_router_without_tls_gets_a_warning(dsn, routers, warns):
     assert ("does not use TLS" in dsn(routers, "--ca", "/etc/ca.crt").err) == warns
-
-
-@pytest.mark.parametrize(
-    ("lacking", "closed"), [({"primary"}, ["rw"]), ({"primary", "standby"}, ["rw", "ro"]), ({"standby"}, [])]
-)
-def test_a_port_that_refuses_its_clients_gets_a_warning(dsn, monkeypatch, lacking, closed):
-    read = handler.Client.cluster
-
-    def cluster(client):
-        view = read(client)
-        names = [m["name"] for m in view["members"] if ("primary" if m["role"] == "primary" else "standby") in lacking]
-        return {**view, "problems": [{"code": "sessions.module_missing", "member": name} for name in names]}
-
-    monkeypatch.setattr(handler.Client, "cluster", cluster)
-    assert [role for role in ("rw", "ro", "session") if "use --role session" in dsn([], "--role", role).err] == closed

@@ -82,7 +82,7 @@ def test_a_name_that_looks_like_something_else_stays_a_name(appliance, tmp_path,
     [((), ["pg2", "pg3"], "pg1"), (("--ca-key", "all"), ["pg1", "pg2", "pg3"], ""), (("--ca-key", "none"), [], "pg3")],
 )
 def test_a_witness_gets_the_ca_key_only_on_request(init, tmp_path, option, holders, warned):
-    ran = init(*THREE, "--witness", "pg1", *option)
+    ran = init(*THREE, "--witness", "pg1", "--synchronous-mode-strict", *option)
 
     assert sorted(path.parts[-3] for path in tmp_path.glob("shop/*/tls/ca.key")) == holders
     assert f"{warned} cannot renew" in ran.err if warned else ran.err == ""
@@ -91,8 +91,18 @@ def test_a_witness_gets_the_ca_key_only_on_request(init, tmp_path, option, holde
 
 
 def test_an_even_number_of_members_gets_a_warning(init):
-    ran = init(*THREE[:2])
+    ran = init(*THREE[:2], "--no-synchronous-mode-strict")
     assert (ran.code, "add a witness" in ran.err) == (0, True)
+
+
+@pytest.mark.parametrize(
+    ("option", "strict"), [("--synchronous-mode-strict", True), ("--no-synchronous-mode-strict", False)]
+)
+def test_two_data_nodes_need_a_choice_about_commits_without_the_standby(init, tmp_path, option, strict):
+    ran = init(*THREE, "--witness", "pg3")
+    assert (ran.code, option in ran.err, (tmp_path / "shop").exists()) == (2, True, False)
+    assert init(*THREE, "--witness", "pg3", option).code == 0
+    assert NodeConfig.load(tmp_path / "shop/pg1/node.yml").bootstrap.config == {"synchronous_mode_strict": strict}
 
 
 @pytest.mark.parametrize(

@@ -11,6 +11,7 @@ from appliance.api.server import ApiServer
 from appliance.cli.handlers import status
 from appliance.cli.term.output import Format, Table, rendered, say
 from appliance.cluster.values import LeaseStatus, SyncSet, SyncVersion
+from appliance.ha.model.host_setup import HostSetup
 from appliance.ha.model.observation import WatchdogSeen
 from appliance.ha.model.reports import CertificateSeen
 from tests.unit.api import building
@@ -236,12 +237,11 @@ def test_a_silent_member_is_not_shown_as_running_however_long_the_ttl(appliance,
     assert (row[0], row[3], row[-1]) == ("pg3", "unknown", "last report: nothing to do")
 
 
-def test_unencrypted_raft_beyond_loopback_is_reported_without_changing_the_exit_code(appliance, node, url):
+def test_unencrypted_raft_degrades_the_cluster_until_it_is_chosen(appliance, node, url):
+    node.value = replace(node.value, report=replace(node.value.report, setup=HostSetup(plain_cluster=True)))
     found = appliance("status", "--api", url, "--exit-code")
-    assert (found.code, "HEALTHY" in found.out, "· raft.unencrypted  " in found.out) == (0, True, True)
+    assert (found.code, "DEGRADED" in found.out, " raft.unencrypted  " in found.out) == (10, True, True)
 
-    members = {name: replace(member, raft="127.0.0.1:7400") for name, member in node.value.state.members.items()}
-    peers = {name: replace(peer, address="[::1]:7400") for name, peer in node.value.raft.members.items()}
-    state, raft = replace(node.value.state, members=members), replace(node.value.raft, members=peers)
-    node.value = replace(node.value, state=state, raft=raft)
+    chosen = HostSetup(plain_cluster=True, chosen=frozenset({"tls"}))
+    node.value = replace(node.value, report=replace(node.value.report, setup=chosen))
     assert "raft.unencrypted" not in appliance("status", "--api", url).out

@@ -7,6 +7,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from appliance.cli.client import contexts
 from appliance.cli.handlers import config as config_commands
 from appliance.cli.options import RunOptions, moment
 from appliance.cli.term.exits import CommandError
@@ -14,6 +15,7 @@ from appliance.cli.term.output import Format
 from appliance.cluster import patroni_keys
 from appliance.cluster.config import read_policy
 from appliance.cluster.config_input import problems
+from appliance.config.instances import Instance
 from appliance.config.model import NodeConfig
 from appliance.config.tags import problem_of
 from appliance.node.diagnostics.sql_metrics import SqlMetrics
@@ -148,7 +150,11 @@ def test_values_of_a_node_file_are_read_as_meant(file):
         (NODE + "initdb: [{waldir: /wal}]", 2, "initdb.waldir: is set by the appliance; use postgresql.wal_dir"),
         (NODE.replace("raft: {", "raft: {election_timeout: [5s, 10s], "), 2, "raft.election_timeout: 10s is too long"),
         (NODE + "tags: {replicatefrom: PG2}", 0, "did you mean pg2?"),
-        (NODE.replace("listen: 127.0.0.11", "listen: 0.0.0.0"), 0, "unencrypted and unauthenticated beyond loopback"),
+        (
+            NODE.replace("listen: 127.0.0.11", "listen: 0.0.0.0"),
+            0,
+            "tls: not set, so a bootstrap, an adoption or a join",
+        ),
         (NODE + "tls: {ca: /a, cert: /b, key: /c, required: no}", 2, "tls.required: is false"),
         (NODE + "bootstrap:\n  config:\n    " + SHOW_CONFIG.replace("\n", "\n    "), 0, "retry_timeout: a setting of"),
     ],
@@ -231,3 +237,11 @@ def test_the_hint_for_a_time_is_accepted(text):
 def test_edit_config_uses_both_its_file_and_its_options(appliance, node, config, file):
     appliance("edit-config", "-p", "work_mem=1MB", "--apply", file("ttl: 20s"), "--force", "--config", config)
     assert proposed(node) == {"ttl": "20s", "postgresql": {"parameters": {"work_mem": "1MB"}}}
+
+
+@pytest.mark.parametrize("is_member", [False, True])
+def test_a_new_context_does_not_redirect_the_commands_on_a_member(tmp_path, monkeypatch, is_member):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
+    monkeypatch.setattr(contexts, "installed", lambda: [Instance()] * is_member)
+    contexts.add("crm", "https://127.0.0.1:8008", "", "")
+    assert contexts.read()[0] == ("" if is_member else "crm")

@@ -120,7 +120,7 @@ def test_every_key_of_patroni_is_kept_or_listed():
         ("barman", "other"),
         {"work_mem": "9MB"},
     )
-    assert sorted(not_kept) == ["failsafe_mode", "invented", "postgresql.use_slots", "ttl"]
+    assert sorted(not_kept) == ["failsafe_mode", "invented", "pause", "postgresql.use_slots", "ttl"]
 
 
 def test_patronis_own_file_gives_tags_callbacks_and_the_api():

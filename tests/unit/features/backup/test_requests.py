@@ -43,7 +43,8 @@ def test_the_options_reach_the_raft_leader(run, node):
         'restore --to-name "it\'s v2"': RestoreRequest(Target("name", name="it's v2")),
         "restore --latest --backup F1 --member pg3 --delta": RestoreRequest(Target(backup="F1"), "pg3", delta=True),
         "reinit pg2 --from backup --delta": Reinit("pg2", from_backup=True, delta=True),
-        "bootstrap --from-backup shop-1 --latest": Bootstrap(stanza="shop-1"),
+        "bootstrap --from-backup shop-1 --latest": Bootstrap(stanza="shop-1", with_config=True),
+        "bootstrap --from-backup shop-1 --latest --without-config": Bootstrap(stanza="shop-1"),
     }.items():
         ran = run(f"{line} --dry-run")
         assert (ran.code, node.requests[-1].wish, node.requests[-1].dry_run) == (0, wish, True), (line, ran.err)

@@ -71,15 +71,28 @@ def test_what_endangers_a_restore_is_reported(value, code, verdict):
     assert ([p.code for p in view.problems if p.code.startswith("backup.")], view.verdict) == ([code], verdict)
 
 
-def test_doctor_advises_backups_unless_the_cluster_archives_by_itself():
-    document = {"postgresql": {"parameters": {"archive_mode": "on", "archive_command": "cp %p /archive/%f"}}}
+@pytest.mark.parametrize(
+    ("document", "fails"),
+    [
+        ({}, True),
+        ({"backup": {"enabled": False}}, False),
+        ({"postgresql": {"parameters": {"archive_mode": "on", "archive_command": "cp %p /archive/%f"}}}, False),
+    ],
+)
+def test_doctor_fails_without_backups_unless_the_operator_has_decided_otherwise(document, fails):
     own = published(state=state(config=Config(1, document)), policy=read_policy(document))
-    assert (advice(published()), advice(own)) == ({"backup.enabled": False}, {"backup.enabled": True})
+    [check] = (each for each in checkup(CurrentStatus.at(own, TAKEN_S)) if each.code == "backup.enabled")
+    assert (check.ok, check.advice) == (False, not fails)
+    assert "backup.enabled" not in [problem.code for problem in cluster_view(own, TAKEN_S).problems]
 
 
 def test_doctor_wants_a_schedule_and_a_recent_drill():
-    assert advice(shown(passed_drill=PASSED)) == {"backup.window": True, "backup.drill": True}
-    assert advice(shown({"full": "off", "incremental": "off"})) == {"backup.window": False, "backup.drill": False}
+    assert advice(shown(passed_drill=PASSED)) == {"backup.enabled": True, "backup.window": True, "backup.drill": True}
+    assert advice(shown({"full": "off", "incremental": "off"})) == {
+        "backup.enabled": True,
+        "backup.window": False,
+        "backup.drill": False,
+    }
     assert not advice(shown(passed_drill=replace(PASSED, ended_s=NOW_S - 32 * 86400)))["backup.drill"]
 
 

@@ -130,4 +130,8 @@ def test_the_dry_run_of_a_replacement_names_what_it_gives_up():
     assert losses({"slots": {"far": {}}, "backup": {"enabled": True}}) == ["SHORTENS backup.keep"]
     assert losses(present.config.document) == []
     present = state(format=4, config=Config(1, {"commit_wait": "auto"}))
-    assert (losses({}), losses({"commit_wait": "required"})) == (["STOPS commit_wait"], [])
+    assert [losses(each) for each in ({}, {"commit_wait": "off"}, {"commit_wait": "required"})] == [
+        [],
+        ["STOPS commit_wait"],
+        [],
+    ]

@@ -32,7 +32,8 @@ def test_grants_follow_the_declaration(role, grant, options):
 def test_a_locale_is_given_to_a_provider_that_has_it(provider, options):
     template = {"template0": (Database(), Locale(provider, "C", "C"))}
     (step,) = database_steps({"d": Database(locale="sv_SE.UTF-8")}, template)
-    assert step.sql == f"""CREATE DATABASE "d" LOCALE 'sv_SE.UTF-8'{options} TEMPLATE template0"""
+    closed = "ALLOW_CONNECTIONS false CONNECTION LIMIT 2147483647"
+    assert step.sql == f"""CREATE DATABASE "d" LOCALE 'sv_SE.UTF-8'{options} TEMPLATE template0 {closed}"""
 
 
 @pytest.mark.parametrize(

@@ -41,7 +41,8 @@ class Fleet:
         """Start a real API, whose token is `right`. Members that are not in `urls` refuse connections."""
         node, value, closed = building.Node(), building.published(me), self.refusing()
         members = {n: replace(m, api_url=(urls or {}).get(n, closed)) for n, m in value.state.members.items()}
-        node.value = change(replace(value, state=replace(value.state, members=members)))
+        config = replace(value.state.config, document={**value.state.config.document, "backup": {"enabled": False}})
+        node.value = change(replace(value, state=replace(value.state, members=members, config=config)))
         api = ApiServer(node, "127.0.0.1:0", None, "right", **options)
         api.start()
         self._stack.callback(api.stop, 3.0)

@@ -1,30 +1,17 @@
 """`pooled_sessions: pin` reaches no replica, router or module that does not know the word."""
 
-from types import SimpleNamespace
-
-import pytest
-
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import SetConfig
 from appliance.cluster.config import Policy
 from appliance.features.router.view import view_of
 from appliance.frozen import replace
-from appliance.ha.admission.bootstrap import bootstrap_command
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.requests import Bootstrap
 from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.node.routing.sessions import connect_option, tracked_parameters
 from appliance.node.routing.targets import destination
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import published
 from tests.unit.cluster.building import state
-
-
-@pytest.mark.parametrize(("state_format", "mode"), [(4, None), (5, "refuse"), (6, "pin")])
-def test_a_new_cluster_pins_once_its_format_allows_it(state_format, mode):
-    context = SimpleNamespace(state=state(format=state_format), id="op", order=None)
-    command = bootstrap_command(Bootstrap(cluster="shop", node="pg1", document={}), context)
-    assert command.document.get("pooled_sessions") == mode
 
 
 def test_pin_needs_state_format_6():
@@ -38,7 +25,9 @@ def test_pin_needs_state_format_6():
 
 def test_routers_and_the_module_get_pin_as_report():
     base = published("pg1")
-    own = replace(base.report, timeline=base.state.appointment.timeline, session_module=SessionModuleSeen(loaded=True))
+    own = replace(
+        base.report, timeline=base.state.appointment.timeline, session_module=SessionModuleSeen(loaded=True, revision=3)
+    )
     policy = Policy(pooled_sessions="pin")
     present = CurrentStatus(replace(base, reports={"pg1": ReportSeen(own, 0)}, report=own, policy=policy), 0)
     for offered in (view_of(present, 0, 10).sessions, destination(present).sessions):

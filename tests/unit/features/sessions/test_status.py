@@ -1,69 +1,46 @@
-"""An unknown protection is not shown as given."""
-
-import pytest
+"""`status` says why a port does not pool by transaction, or is closed."""
 
 from appliance.cluster.config import Policy
-from appliance.features.sessions.status import checks, findings, notices, view
+from appliance.features.sessions.status import findings, notices, view
 from appliance.frozen import replace
+from appliance.ha.model.reports import RoutersSeen
 from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import published
 
-
-def test_pooled_sessions_are_not_shown_as_protected_without_a_running_member():
-    base = published("pg2")
-    stopped = replace(base, reports={}, report=replace(base.report, in_recovery=None))
-    assert view(CurrentStatus(stopped, 0)).routers_unprotected
+LOADED = SessionModuleSeen(loaded=True, revision=3)
 
 
-def test_an_outdated_module_is_reported_with_its_remedy():
-    def hints(*, outdated):
-        base = published("pg2")
-        own = replace(base.report, has_pooler=True, session_module=SessionModuleSeen(loaded=True, outdated=outdated))
-        found = notices(CurrentStatus(replace(base, reports={}, report=own), 0))
-        return [each.hint for each in found if "outdated on pg2" in each.message]
-
-    assert hints(outdated=False) == []
-    [hint] = hints(outdated=True)
-    assert "commit-wait build" in hint
-
-
-@pytest.mark.parametrize(
-    ("mode", "revision", "passes"),
-    [("pin", 3, True), ("report", 3, True), ("report", 2, False), ("pin", 0, False), ("refuse", 2, True)],
-)
-def test_doctor_passes_with_report_once_the_module_pins(mode, revision, passes):
+def primary(mode="pin", **fields):
     base = published("pg1")
-    own = replace(base.report, has_pooler=True, session_module=SessionModuleSeen(loaded=True, revision=revision))
-    present = CurrentStatus(replace(base, reports={}, report=own, policy=Policy(pooled_sessions=mode)), 0)
-    assert [check[:2] for check in checks(present)] == [("sessions.protected", passes)]
+    own = replace(base.report, **{"has_pooler": True, "session_module": LOADED, **fields})
+    return CurrentStatus(replace(base, reports={}, report=own, policy=Policy(pooled_sessions=mode)), 0)
 
 
-def with_pooler(**fields):
-    base = published("pg1")
-    own = replace(base.report, has_pooler=True, session_module=SessionModuleSeen(loaded=True, revision=3), **fields)
-    return CurrentStatus(replace(base, reports={}, report=own, policy=Policy(pooled_sessions="pin")), 0)
+def test_a_port_that_pools_has_no_notice():
+    assert [*notices(primary()), *findings(primary())] == []
 
 
-@pytest.mark.parametrize(
-    ("reason", "remedy"),
-    [
-        (
-            "PgBouncer has mixed pool modes (user tracker)",
-            "remove the user's pool_mode from pgbouncer.ini, and restart",
-        ),
-        ("PgBouncer lacks tracked parameters", "restore track_extra_parameters"),
-        ("PgBouncer is older than 1.21", "run PgBouncer 1.21 or later"),
-        ("pgbouncer.ini has its own * entry", "remove the * entry"),
-    ],
-)
-def test_a_closed_pgbouncer_gets_the_remedy_for_its_reason(reason, remedy):
-    [found] = findings(with_pooler(pooler_closed=reason))
-    assert found.hint.startswith(remedy)
-
-
-def test_a_named_entry_is_reported_with_its_remedy():
-    present = with_pooler(pooler_limit="pgbouncer.ini has its own entry for alias")
+def test_a_missing_module_is_named_once_with_the_command_that_builds_it():
+    present = primary(session_module=SessionModuleSeen(), pooler_limit="a cause", routers=RoutersSeen(2, not_pooled=2))
     [found] = notices(present)
-    assert (found.code, "connect_query" in found.hint) == ("sessions.unprotected", True)
-    assert view(present).poolers_unprotected == ("on pg1, pgbouncer.ini has its own entry for alias",)
+    assert (found.code, "pg1 runs without the session module" in found.message) == ("sessions.not_pooled", True)
+    assert "commit-wait build" in found.hint
+
+
+def test_an_old_pgbouncer_is_named():
+    [found] = notices(primary(pooler_limit="PgBouncer 1.18 is older than 1.24"))
+    assert (found.code, found.member, found.message.endswith("older than 1.24")) == ("sessions.not_pooled", "pg1", True)
+
+
+def test_a_closed_pgbouncer_degrades_the_cluster():
+    [found] = findings(primary(pooler_closed="pgbouncer.ini pools its own entry for alias by transaction"))
+    assert (found.code, found.severity, "alias" in found.message) == ("sessions.pooler_closed", "degraded", True)
+
+
+def test_clients_share_their_sessions_only_by_choice_or_behind_an_old_router():
+    assert view(primary(session_module=SessionModuleSeen())).poolers_unprotected == ()
+    assert view(primary("off")).poolers_unprotected == ("pooled_sessions is off",)
+    old_router = primary(routers=RoutersSeen(1, unprotected=1))
+    assert view(old_router).routers_unprotected == ("1 router of an earlier release",)
+    assert [each.code for each in notices(old_router)] == ["sessions.unprotected"]

@@ -25,6 +25,7 @@ from tests.unit.ha.building import heard, report, senders, situation
 
 STANDBYS = ("pg2", "pg3", "pg4")
 REMOTE, LOCAL = ({"synchronous_cross_site": f"prefer_{where}"} for where in ("remote", "local"))
+ANY = {"synchronous_cross_site": "any"}
 
 
 def policy_of(present):
@@ -44,7 +45,8 @@ def wanted(settings, *names, **own):
 @pytest.mark.parametrize(
     ("settings", "up", "expected"),
     [
-        ({}, STANDBYS, (1, ["pg2", "pg3", "pg4"])),
+        ({"synchronous_cross_site": "any"}, STANDBYS, (1, ["pg2", "pg3", "pg4"])),
+        ({}, STANDBYS, (2, ["pg2", "pg3", "pg4"])),
         (REMOTE, STANDBYS, (2, ["pg2", "pg3", "pg4"])),
         (REMOTE, ("pg2", "pg3"), (2, ["pg2", "pg3"])),
         (REMOTE, ("pg3", "pg4"), (1, ["pg3", "pg4"])),
@@ -62,7 +64,8 @@ def test_the_synchronous_set_follows_the_preference(settings, up, expected):
 
 def test_the_only_remote_standby_stays_synchronous_although_it_is_a_poor_candidate():
     assert wanted(REMOTE, "pg2", "pg3", pg3={"unfit": "why"}) == (2, ["pg2", "pg3"])
-    assert wanted({}, "pg2", "pg3", pg3={"unfit": "why"}) == (1, ["pg2"])
+    assert wanted({}, "pg2", "pg3", pg3={"unfit": "why"}) == (2, ["pg2", "pg3"])
+    assert wanted(ANY, "pg2", "pg3", pg3={"unfit": "why"}) == (1, ["pg2"])
 
 
 @pytest.mark.parametrize(("mode", "count"), list(product(("quorum", "on"), (1, 2, 3))))

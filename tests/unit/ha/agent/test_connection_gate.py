@@ -7,12 +7,12 @@ import pytest
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import Promoted
 from appliance.cluster.values import BLOCKED, Position, SyncSet, SyncVersion, Vote
-from appliance.ha.agent.connection_gate import admits, why_closed
+from appliance.ha.agent.connection_gate import admits, keep_stopped, why_closed
 from appliance.ha.agent.decide import decide
-from appliance.ha.model.actions import ApplySettings, EndApplications, Promote, StartPrimary
+from appliance.ha.model.actions import ApplySettings, EndApplications, Promote, StartPrimary, StopPostgres
 from appliance.ha.model.observation import LeaseSeen, Notes
 from appliance.node.agent.report import make_report
-from tests.unit.cluster.building import LSN, SWITCH, appoint, contested, sync, synchronous, vote
+from tests.unit.cluster.building import LSN, SWITCH, appoint, contested, state, sync, synchronous, vote
 from tests.unit.ha.building import JOINT, POLICY, WAITING, instance, primary, senders, standby, stopped, voter
 
 PG3 = SyncSet(1, frozenset({"pg3"}))
@@ -137,11 +137,19 @@ def test_two_of_three_are_waited_for_when_two_have_to_confirm():
 
 def test_standbys_are_open():
     assert admits(synchronous(), standby())
-    assert admits(contested(), voter("pg1")), "also the one that was primary"
-    assert admits(REAPPOINTED, replace(voter("pg1"), notes=Notes(5, 5, fenced_epoch=5))), (
-        "which is not to open any more"
-    )
-    assert admits(OPEN, voter("pg1", lease=LeaseSeen(5, 5.0)))
+    assert admits(contested(), voter("pg2"))
+
+
+def test_a_former_primary_shows_no_commit_that_an_election_could_discard():
+    fenced = voter("pg1")
+    assert not admits(contested(), fenced)
+    assert not admits(synchronous(), replace(fenced, contact_s=None)), "nor without a quorum"
+    assert admits(contested(sync(0)), fenced), "commits that were acknowledged alone are never discarded"
+    assert admits(state(), fenced), "asynchronous replication promises nothing"
+
+    election = contested()
+    stopped_cleanly = replace(election, appointment=replace(election.appointment, ended=Position(2, LSN)))
+    assert admits(stopped_cleanly, fenced), "a clean shutdown waits for every commit's confirmation"
 
 
 def test_what_it_waits_for_is_said_and_reported():
@@ -151,3 +159,16 @@ def test_what_it_waits_for_is_said_and_reported():
     assert make_report(OPEN, seen, POLICY, None, "").gate == why_closed(OPEN, seen)
     assert why_closed(OPEN, opened(loaded=True)) == ""
     assert why_closed(OPEN, standby(instance=instance(admits=False))) == ""
+
+
+def test_a_former_primary_without_a_quorum_closes_its_port():
+    def rule(present, seen):
+        return keep_stopped(present, seen, POLICY)
+
+    isolated = {"contact_s": 60.0}
+    assert rule(contested(), stopped(voter("pg1"))) is None, "it votes"
+    assert rule(contested(), replace(stopped(voter("pg1")), **isolated)).actions == ()
+    assert rule(contested(), voter("pg1")) is None
+    assert [type(each) for each in rule(contested(), replace(voter("pg1"), **isolated)).actions] == [StopPostgres]
+    assert rule(contested(), replace(voter("pg1"), told_admits=True, **isolated)) is None
+    assert rule(contested(), replace(voter("pg2"), **isolated)) is None

@@ -287,6 +287,7 @@ CASES = {
         stopped(standby(notes=Notes(4, 4, needs_clone=True)), incarnation=""),
         [RestoreStandby(PLAN, delta=False, keep_present=False)],
     ),
+    "keep_stopped": (HANDED_OVER, replace(OLD_PRIMARY, contact_s=60.0), []),
     "rebuild": (REBUILDING, LOST, [Rewind("pg2", 3)]),
     "write_pages": (apply(state(format=3), VERIFY).state, stopped(standby(pages_staged=True)), [WritePages()]),
     "place_slots": (keeping(), stopped(standby(logical=LogicalSeen(fetch=Fetch.DUE))), [FetchSlots()]),
@@ -579,7 +580,7 @@ def test_r4_an_epoch_in_which_the_node_was_fenced_is_given_back_with_its_last_re
 
 
 def test_r4_a_fenced_node_comes_back_as_a_standby_without_a_source():
-    fenced = stopped(primary(notes=Notes(4, 4, fenced_epoch=4), lease=None, contact_s=None, answer_age_s=20.0))
+    fenced = stopped(primary(notes=Notes(4, 4, fenced_epoch=4), lease=None, contact_s=20.0, answer_age_s=20.0))
 
     assert actions(state(), fenced) == [StartStandby("")]
 
@@ -1213,11 +1214,8 @@ def test_r15_without_an_open_primary_the_best_data_may_be_here(without):
     assert NoteNeedsClone() not in actions(without, replace(behind, instance=instance(streaming=False)))
 
 
-def test_a_standby_that_has_no_quorum_waits_and_then_serves_reads_without_a_source():
-    alone = stopped(standby(contact_s=None))
-
-    assert actions(state(), replace(alone, answer_age_s=11.0)) == []
-    assert actions(state(), replace(alone, answer_age_s=13.0)) == [StartStandby("")]
+def test_a_standby_that_has_never_had_a_quorum_starts_nothing_because_it_may_have_been_removed():
+    assert actions(state(), stopped(standby(contact_s=None, answer_age_s=600.0))) == []
 
 
 def test_a_program_of_the_operators_may_refuse_a_promotion():

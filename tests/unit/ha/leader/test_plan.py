@@ -149,9 +149,6 @@ CASES = {
     "take_turns": situation(turn(OperationKind.RESTART), heard(report("pg1"), report("pg3", postmaster_start="new"))),
     "finish_removal": situation(with_members(state(), member("pg2", leaving=True))),
     "raise_format": situation(reports=knowing(2, 3, 2)),
-    "note_session_protection": situation(
-        state(format=6, requires_session_module=True), policy=replace(POLICY, pooled_sessions="off")
-    ),
     "note_position": situation(reports=heard(report("pg1", lsn=LSN + 1)), noted_s=NOTE_EVERY_S),
     "note_standstill": situation(standstill=STANDSTILL),
     "name_stanza": situation(backups.enabled(stanza=""), policy=BACKING_UP),

@@ -20,10 +20,9 @@ def write(path, text=""):
     path.write_text(text)
 
 
-def test_disks_and_http(tmp_path):
+def test_disks(tmp_path):
     backup = {"repository": {"path": tmp_path}}
     write(tmp_path / "proc/self/mounts", "/dev/sda / ext4 rw 0 0\n")
-    assert advice(tmp_path, http={}) == ["host.http_tls", "host.http_open"]
     assert advice(tmp_path, raft={"dir": tmp_path}, backup=backup) == ["host.raft_disk", "host.backup_disk"]
     write(tmp_path / "proc/self/mounts", f"nas:/ {tmp_path} nfs4 rw 0 0\n")
     assert advice(tmp_path, backup=backup) == []

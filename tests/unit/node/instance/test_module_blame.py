@@ -114,6 +114,7 @@ def test_a_trial_that_ran_out_of_time_is_repeated(monkeypatch, tmp_path, trial_s
     trials = count(1)
     monkeypatch.setattr(preloaded_module, "boottime_s", count(step=trial_s).__next__)
     monkeypatch.setattr(modules, "check_works", lambda *_: next(trials) > failures or timed_out())
+    monkeypatch.setattr(modules, "check_loads", lambda *_: None)
     module = PreloadedModule(SESSIONS, tmp_path)
     module._try(None, tmp_path, "key")
     assert (module._problems["key"] == "") == passes

@@ -9,6 +9,7 @@ from appliance.cluster.apply import apply
 from appliance.cluster.codec import Newer
 from appliance.cluster.commands import Appoint, ChangeSync, Depose, Recovered, RemoveMember
 from appliance.cluster.config import Policy
+from appliance.cluster.records import Config
 from appliance.cluster.state import FORMAT
 from appliance.cluster.values import LeaseStatus, NodeRole, Position
 from appliance.ha.leader.raft_leadership import KEEP_S, SUITED_S
@@ -549,7 +550,8 @@ def test_a_member_of_0_5_0_is_not_invited_to_repeat_its_report_by_id(coordinator
 
 
 def test_a_shared_stall_changes_no_synchronous_set_even_if_the_primary_reports_its_end_first(clock):
-    consensus = Consensus(synchronous(format=FORMAT), leads=True)
+    may_be_alone = Config(1, {"synchronous_mode_strict": False})
+    consensus = Consensus(synchronous(format=FORMAT, config=may_be_alone), leads=True)
     coordinator = Coordinator(consensus, lambda: None, lambda *_: None)
 
     def changes(primary_s, standbys_s):
@@ -558,7 +560,7 @@ def test_a_shared_stall_changes_no_synchronous_set_even_if_the_primary_reports_i
         coordinator.receive(SendReport(report("pg1", renew_epoch=4, senders=senders("pg2", "pg3"), storage=own)))
         for name in ("pg2", "pg3"):
             coordinator.receive(SendReport(report(name, storage=theirs)))
-        coordinator.step(consensus.view(), Policy())
+        coordinator.step(consensus.view(), Policy(synchronous_mode_strict=False))
         return [command for command in consensus.commands if isinstance(command, ChangeSync)]
 
     for half_seconds in range(2, 16):

@@ -78,7 +78,7 @@ def test_a_process_whose_program_was_replaced_needs_a_restart(tmp_path):
         ("1.24.1", "", ["advisories"]),
         ("1.24.1", "of a later release", ["advisories"]),
         ("", "none", ["advisories"]),
-        ("1.18.0", "none", ["prepared"]),
+        ("1.18.0", "none", []),
         ("2.0.0", "none", ["untested"]),
     ],
 )
@@ -90,10 +90,9 @@ def test_a_router_is_checked_by_its_report(version, update, failed):
 @pytest.mark.parametrize(
     ("version", "settings", "remedies"),
     [
-        ("1.18.0", {}, ["install"]),
-        ("1.18.0", {"pool_mode": "session"}, []),
-        ("1.22.0", {"max_prepared_statements": "0"}, ["set"]),
-        ("1.22.0", {"max_prepared_statements": "200"}, []),
+        ("1.18.0", {}, []),  # it gives each client its own connection
+        ("1.24.0", {"max_prepared_statements": "0"}, ["set"]),
+        ("1.24.0", {"max_prepared_statements": "200"}, []),
     ],
 )
 def test_prepared_statements(version, settings, remedies):

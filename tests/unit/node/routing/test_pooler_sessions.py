@@ -1,4 +1,4 @@
-"""A member's PgBouncer accepts start-up parameters only while the module applies them."""
+"""A member's PgBouncer shares a server connection only where the session module protects its clients."""
 
 import pytest
 
@@ -6,61 +6,102 @@ from appliance.node.routing import sessions
 from appliance.node.routing.pooler_sessions import PoolerSessions
 from appliance.node.routing.sessions import Sessions
 
-VERSION = (1, 24, 1)
-ALL = sessions.tracked_parameters(VERSION, has_module=True)
+ALL = sessions.tracked_parameters((1, 24, 1), has_module=True)
+PROTECTED = Sessions("report", has_module=True)
 
 
-class Answers:
-    def __init__(self, pool_mode, user_mode):
-        self._pool_mode = pool_mode
-        self._user_mode = user_mode
+class Pgbouncer:
+    """Answers like one that runs with the given main file, which includes the node's files."""
+
+    def __init__(self, directory, *, mode="", entries="", user_mode="", version="1.24.1"):
+        self.listen, self.databases, self.main = (directory / name for name in ("listen", "databases", "main"))
+        self.listen.write_text(f"listen_addr = *\n{sessions.tracking_line(ALL)}")
+        self.databases.touch()
+        line = f"pool_mode = {mode}" if mode else "; pool_mode = transaction"
+        self.main.write_text(f"%include {self.databases}\n[databases]\n{entries}\n[pgbouncer]\n{line}\n")
+        self._settings = {
+            "pool_mode": mode or "session",
+            "track_extra_parameters": ", ".join(ALL),
+            "conffile": str(self.main),
+            "server_reset_query": "DISCARD ALL",
+        }
+        self._row = {"version": f"PgBouncer {version}", "name": "reporting", "pool_mode": user_mode}
 
     def settings(self):
-        return {"pool_mode": self._pool_mode, "track_extra_parameters": ", ".join(ALL)}
+        return self._settings
 
-    def run(self, command):
-        mode = self._user_mode if command == "SHOW USERS" else ""
-        return [{"version": "PgBouncer 1.24.1", "name": "reporting", "pool_mode": mode}]
+    def setting(self, name):
+        return self._settings[name]
 
+    def run(self, _command):
+        return [self._row]
 
-@pytest.mark.parametrize(
-    ("pool_mode", "user_mode", "has_module", "marks", "restarts", "resets"),
-    [
-        ("transaction", "", True, True, False, False),
-        ("transaction", "", False, True, True, True),
-        ("transaction", "session", True, False, True, False),
-        ("session", "", True, False, True, False),
-    ],
-)
-def test_a_pgbouncer_that_would_ignore_them_is_restarted(pool_mode, user_mode, has_module, marks, restarts, resets):
-    chosen = PoolerSessions(Answers(pool_mode, user_mode), f"listen_addr = *\n{sessions.tracking_line(ALL)}", "")
-    chosen.choose(Sessions("refuse", has_module))
-    assert (sessions.marks(chosen.connect_option), chosen.needs_restart) == (marks, restarts)
-    assert ("search_path" in chosen.settings, sessions.RESET_QUERY in chosen.settings) == (not restarts, resets)
+    def choose(self, offered):
+        """Act as a new node process, which starts from the last one's file."""
+        chosen = PoolerSessions(self, self.listen, self.databases)
+        chosen.choose(offered)
+        self.databases.write_text(f"[databases]\n* = host=h port=1{chosen.entry_options}\n")
+        return chosen
 
 
 @pytest.mark.parametrize(
-    ("pool_mode", "user_mode", "mode", "drains"),
+    ("given", "offered", "mode", "reason"),
     [
-        ("session", "", "report", True),
-        ("session", "", "off", False),
-        ("session", "transaction", "report", False),
-        ("transaction", "session", "report", False),
+        ({}, PROTECTED, "transaction", ""),
+        ({"mode": "transaction"}, PROTECTED, "transaction", ""),
+        ({}, Sessions(), "session", "without the session module"),
+        ({"mode": "transaction"}, Sessions(), "session", "without the session module"),
+        ({"version": "1.18.0"}, PROTECTED, "session", "older than 1.24"),
+        ({"version": "1.18.0"}, Sessions("off"), "transaction", ""),
+        ({"mode": "session"}, PROTECTED, "session", ""),
+        ({"user_mode": "session"}, PROTECTED, "session", "the user reporting"),
     ],
 )
-def test_only_a_pgbouncer_without_pooled_clients_has_all_its_connections_drained(pool_mode, user_mode, mode, drains):
-    chosen = PoolerSessions(Answers(pool_mode, user_mode), "", "")
-    chosen.choose(Sessions(mode, has_module=True))
-    assert ("appliance.drainable" in chosen.connect_option) == drains
+def test_the_pool_mode_of_the_nodes_entry(tmp_path, given, offered, mode, reason):
+    chosen = Pgbouncer(tmp_path, **given).choose(offered)
+    assert (chosen.pool_mode, chosen.closed) == (mode, "")
+    assert reason in chosen.not_pooled if reason else chosen.not_pooled == ""
+    assert sessions.has_protected(chosen.connect_option) == (mode == "transaction" and offered.mode != "off")
+    assert ("appliance.drainable" in chosen.connect_option) == (mode == "session")
+    assert (sessions.RESET_SETTINGS in chosen.settings) == (offered.mode == "off")
+    assert ("search_path" in chosen.settings) == sessions.has_protected(chosen.connect_option)
 
 
-@pytest.mark.parametrize("version", [VERSION, (1, 26, 1)])
-@pytest.mark.parametrize("has_module", [False, True])
-def test_the_check_for_abandoned_queries_never_makes_the_query_too_long(version, has_module):
-    tracked = sessions.tracked_parameters(version, has_module=True)
-    for own, checks in (((), True), (("a" * 60,), False)):
-        offered = Sessions("report", has_module, needs_check_interval=True)
-        option = sessions.connect_option(version, (*tracked, *own), offered, dedicated=True)
-        query = option.removeprefix(" connect_query=")[1:-1].replace("''", "'")
-        assert len(query) <= sessions.LONGEST_QUERY
-        assert "client_connection_check_interval" in query or not checks
+def test_each_change_of_the_pool_mode_disconnects_the_clients(tmp_path):
+    pgbouncer = Pgbouncer(tmp_path)
+    pgbouncer.listen.write_text("listen_addr = *\n")
+    offers = (PROTECTED, PROTECTED, Sessions(), Sessions(), PROTECTED)
+    assert [pgbouncer.choose(each).needs_restart for each in offers] == [False, False, True, False, True]
+
+
+@pytest.mark.parametrize(
+    ("given", "offered", "closed"),
+    [
+        ({"entries": "alias = host=h dbname=app"}, PROTECTED, ""),
+        ({"entries": "alias = host=h pool_mode=session", "mode": "transaction"}, PROTECTED, ""),
+        ({"entries": "alias = host=h", "mode": "transaction"}, PROTECTED, "entry for alias"),
+        ({"entries": "alias = host=h pool_mode=transaction"}, PROTECTED, "entry for alias"),
+        ({"entries": "* = host=other pool_mode = 'statement'"}, PROTECTED, "entry for *"),
+        ({"entries": "alias = host=h", "user_mode": "transaction"}, PROTECTED, "entry for alias"),
+        ({"user_mode": "transaction"}, PROTECTED, ""),
+        ({"user_mode": "transaction"}, Sessions(), "the user reporting"),
+        ({"entries": "alias = host=h pool_mode=transaction"}, Sessions("off"), ""),
+    ],
+)
+def test_the_operators_file_cannot_mix_sessions(tmp_path, given, offered, closed):
+    pgbouncer = Pgbouncer(tmp_path, **given)
+    pgbouncer.choose(offered)
+    chosen = pgbouncer.choose(offered)  # now the node's own entry is in its file
+    assert closed in chosen.closed if closed else chosen.closed == ""
+
+
+def test_an_entry_with_the_nodes_connect_query_may_pool(tmp_path):
+    option = Pgbouncer(tmp_path).choose(PROTECTED).connect_option
+    pgbouncer = Pgbouncer(tmp_path, entries=f"alias = host=h pool_mode=transaction{option}")
+    assert (pgbouncer.choose(PROTECTED).closed, "alias" in pgbouncer.choose(Sessions()).closed) == ("", True)
+
+
+def test_an_unreadable_file_with_a_shared_mode_closes_the_port(tmp_path):
+    pgbouncer = Pgbouncer(tmp_path, mode="transaction")
+    pgbouncer.main.unlink()
+    assert "cannot read" in pgbouncer.choose(PROTECTED).closed

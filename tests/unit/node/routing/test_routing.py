@@ -10,7 +10,6 @@ from appliance.cluster.values import LeaseStatus
 from appliance.ha.model.observation import LeaseSeen
 from appliance.ha.model.reports import ReportSeen
 from appliance.node.routing import targets
-from appliance.node.routing.sessions import Sessions
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import member, published, report, seen, state
 from tests.unit.ha.building import operation
@@ -69,7 +68,7 @@ def test_the_address_for_reads_needs_a_quorum():
 
 def test_a_pooler_is_led_only_to_a_primary_that_lets_clients_in_and_stays():
     well = published("pg2")
-    expected = targets.Destination(4, state().members["pg1"].postgres, sessions=Sessions("report", has_module=False))
+    expected = targets.Destination(4, state().members["pg1"].postgres)
     assert targets.destination(CurrentStatus(well, 0)) == expected
     for value in (
         told(well, "pg1", gate="waits"),
