@@ -427,7 +427,7 @@ def merged(document: Mapping[str, object], patch: Mapping[str, object], *, any_c
         before = changed.pop(key, None)
         if isinstance(value, Mapping):
             below = merged(before if isinstance(before, Mapping) else {}, value, any_case=key in PARAMETER_SECTIONS)
-            if below or not value:
+            if below or not value or key == "connect":  # an empty list of roles differs from none
                 changed[key] = below
         elif value is not None:
             changed[key] = value

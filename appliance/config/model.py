@@ -170,7 +170,7 @@ class NodeConfig(Section):
             addresses += [join_address(host, self.postgresql.port) for host in self.postgresql.listen_hosts]
         if self.tls is None:
             addresses.append(self.http.listen)
-        is_local = all(map(is_loopback, addresses))
+        is_local = all(map(is_loopback, addresses)) and self.pgbouncer is None  # it listens on all addresses
         accepts_plain = self.tls is not None and not self.tls.required
         chosen = {f"http.{key}" for key in ("tls", "open") if key in self.http.model_fields_set}
         if self._tls_is_off or accepts_plain:

@@ -16,7 +16,9 @@ LIMIT_S = 30
 def test_pgbouncer_follows_both_rounds():
     (port,) = free_ports(1)
     with Cluster() as cluster:
-        sections = {node.name: node.config.pop("tls") for node in cluster}
+        sections = {node.name: node.config["tls"] for node in cluster}
+        for node in cluster:
+            node.config["tls"] = "off"
         host = cluster["n2"]
         host.config["pgbouncer"] = {"port": port}
         cluster.start()

@@ -62,7 +62,7 @@ def test_a_pgbouncer_that_restarted_with_another_target_is_corrected(pooled):
 def test_a_client_that_connects_before_the_promotion_does_not_leave_pgbouncer_read_only():
     """PgBouncer still points at the lost primary when that returns as a standby, and caches `in_hot_standby`."""
     (port,) = free_ports(1)
-    with Cluster(config={"tls": None}) as cluster:  # with TLS, every reload closes the server connections
+    with Cluster(config={"tls": "off"}) as cluster:  # with TLS, every reload closes the server connections
         primary, host = cluster["n1"], cluster["n3"]
         primary.config["postgresql"]["pre_promote"] = "/bin/sleep 3"
         cluster["n2"].config["tags"] = host.config["tags"] = {"nofailover": True}

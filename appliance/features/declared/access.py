@@ -22,7 +22,9 @@ class Access:
 def access_steps(wanted: Mapping[str, Database], found: Mapping[str, Access], roles: Collection[str]) -> Iterator[Step]:
     """`roles` are the declared ones. Each has access only while `connect` lists it."""
     for name, database in wanted.items():
-        if name not in found or database.absent or (database.connect is None and not found[name].is_unfinished):
+        if name not in found or database.absent:
+            continue
+        if database.connect is None and not found[name].is_unfinished:
             continue
         steps = list(_grants(name, database, found[name], roles))
         yield from steps

@@ -101,7 +101,7 @@ def fence_reverted(state: ClusterState, seen: Observation, policy: Policy) -> De
 def give_back_after_fence(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Release an epoch in which this node was fenced; it is never resumed (R4).
 
-    Without a quorum, the node first starts read-only.
+    Without a quorum, the node may first start read-only.
     """
     held = appointed(state, seen)
     if held is None or state.lease not in UNENDED or held.epoch > seen.notes.fenced_epoch:

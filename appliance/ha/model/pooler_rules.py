@@ -80,7 +80,12 @@ def _translate(fields: list[str], aliases: Mapping[str, str]) -> tuple[Iterator[
     if databases is not None and not (databases := _as_clients_name_them(databases, aliases)):
         return iter(()), is_exact
     place = networks or _EVERYWHERE
-    return _lines(_TYPES[kind], databases or "all", users or "all", place, _PASSWORD if admits else "reject"), is_exact
+    lines: list[str] = []
+    if "sameuser" in _ITEM.findall(database_field):  # PgBouncer would compare the role with the alias
+        for alias, database in aliases.items():
+            lines += _lines(_TYPES[kind], f'"{alias}"', f'"{alias if admits else database}"', place, "reject")
+    lines += _lines(_TYPES[kind], databases or "all", users or "all", place, _PASSWORD if admits else "reject")
+    return iter(lines), is_exact
 
 
 def _as_clients_name_them(databases: str, aliases: Mapping[str, str]) -> str:

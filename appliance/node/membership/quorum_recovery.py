@@ -4,9 +4,7 @@ Used while the node process is stopped, after a majority is permanently lost. Th
 lost, and everything that can be verified is verified.
 """
 
-import os
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager
 from dataclasses import field
 from pathlib import Path
 
@@ -19,6 +17,7 @@ from appliance.cluster.values import Grounds, Position, Recovery
 from appliance.frozen import frozen
 from appliance.ha.model.checks import Check
 from appliance.node.runtime.clock import wall_s, wall_time
+from appliance.node.runtime.owner import as_owner_of
 from appliance.node.runtime.state_machine import ClusterMachine
 from appliance.postgres.datadir.directory import rewind_mark
 from appliance.postgres.datadir.incarnation import NONE, Incarnation, stored_incarnation
@@ -167,7 +166,7 @@ def go_on_alone(directory: Path, expected: SurvivorCopy, kept: Mapping[str, str]
     crash leaves either the old journal or the new one.
     """
     try:
-        with _as_owner_of(directory):
+        with as_owner_of(directory):
             return begin_anew(
                 directory, expected.log, address, wall_s(), lambda number: encode_command(Recovered(number, kept))
             )
@@ -175,23 +174,6 @@ def go_on_alone(directory: Path, expected: SurvivorCopy, kept: Mapping[str, str]
         raise NodeRunsError(str(error)) from error
     except ReplicaError as error:
         raise RecoveryError(str(error)) from error
-
-
-@contextmanager
-def _as_owner_of(directory: Path) -> Iterator[None]:
-    """As root, act as the directory's owner, so that the node's user can read the new files."""
-    if os.geteuid() != 0:
-        yield
-        return
-    owner, group = os.geteuid(), os.getegid()
-    found = directory.stat()
-    os.setegid(found.st_gid)
-    os.seteuid(found.st_uid)
-    try:
-        yield
-    finally:
-        os.seteuid(owner)
-        os.setegid(group)
 
 
 def recovery_checks(

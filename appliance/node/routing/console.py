@@ -103,6 +103,10 @@ class Console:
             if row["name"] != ADMIN
         ]
 
+    def aliases(self) -> dict[str, str]:
+        """Return the database of each entry that has another name."""
+        return {row["name"]: row["database"] for row in self.run("SHOW DATABASES") if row["name"] != row["database"]}
+
     def default_target(self) -> Target:
         """Return the target of the `*` entry, which no command shows.
 

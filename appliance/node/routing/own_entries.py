@@ -7,7 +7,6 @@ from pathlib import Path
 
 _ENTRY = re.compile(r"""("(?:[^"]|"")+"|'(?:[^']|'')+'|[\w.-]+|\*)\s*=(.*)""")
 _POOL_MODE = re.compile(r"(?:^|\s)pool_mode\s*=\s*'?(\w+)")
-_DBNAME = re.compile(r"(?:^|\s)dbname\s*=\s*(?:'((?:[^']|'')*)'|(\S+))")
 _DEEPEST_INCLUDE = 10
 
 
@@ -21,12 +20,6 @@ def own_entries(conffile: Path, nodes_file: Path) -> dict[str, str] | None:
         if section == "databases" and line not in nodes_lines and (entry := _ENTRY.fullmatch(line)):
             entries[entry[1].strip("\"'")] = entry[2]
     return entries
-
-
-def aliases(conffile: Path, nodes_file: Path) -> dict[str, str]:
-    """Return the dbname of each entry that has one."""
-    found = {name: _DBNAME.search(entry) for name, entry in (own_entries(conffile, nodes_file) or {}).items()}
-    return {name: match[2] or match[1].replace("''", "'") for name, match in found.items() if match}
 
 
 def global_pool_mode(conffile: Path) -> str:

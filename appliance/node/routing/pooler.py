@@ -23,7 +23,6 @@ from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Row,
 from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, Control, address_of, backends, resolve
 from appliance.node.routing.logins import read_settings_digest, read_verifiers
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
-from appliance.node.routing.own_entries import aliases
 from appliance.node.routing.pooler_sessions import PoolerSessions
 from appliance.node.routing.sessions import Sessions, marks
 from appliance.node.routing.targets import NOWHERE, Destination
@@ -283,8 +282,7 @@ class Pooler:
             self._unlimited, self._loaded = False, None
         if self._users is not None:
             write_if_changed(self._directory / USERS, auth_file(self._users, self._directory / USERS))
-        conffile = Path(self._console.setting("conffile"))
-        rules = pooler_rules(self.hba, aliases(conffile, self._directory / DATABASES)).lines
+        rules = pooler_rules(self.hba, self._console.aliases()).lines
         write_if_changed(self._directory / RULES, "".join(f"{line}\n" for line in rules))
         tls = self._tls
         certificate = None if tls is None else Certificate.found(tls.ca, tls.cert, tls.key)

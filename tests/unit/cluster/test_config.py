@@ -360,3 +360,9 @@ def test_a_document_of_nothing_but_mistakes_has_a_short_reason():
     with pytest.raises(ConfigError, match=r"\(and 95 more\)$") as caught:
         read_policy({f"key{number}": 1 for number in range(100)})
     assert len(caught.value.problems) == 100
+
+
+def test_unsetting_the_last_role_of_connect_admits_no_role():
+    document = {"databases": {"app": {"connect": {"bob": {}}}}}
+    emptied = merged(document, {"databases": {"app": {"connect": {"bob": None}}}})
+    assert read_policy(emptied).databases["app"].connect == {}

@@ -54,7 +54,7 @@ def test_finishing_an_adoption_removes_patronis_file(tmp_path):
 
 def test_pgbouncers_clients_wait_without_its_timeout_until_an_upgrade_has_ended(monkeypatch, tmp_path):
     console, clock = MagicMock(deadline_s=75.0), SimpleNamespace(monotonic=lambda: 0.0)
-    console.setting.side_effect = lambda name: str(tmp_path / "pgbouncer.ini") if name == "conffile" else "*"
+    console.aliases.return_value = {}
     console.default_target.return_value = ("127.0.0.1", 5432)
     console.resume.side_effect = lambda: console.configure_mock(timer=None, paused=False)
     for name, stand_in in {

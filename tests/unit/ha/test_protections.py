@@ -75,6 +75,7 @@ TLS = {"ca": "/ca.crt", "cert": "/node.crt", "key": "/node.key"}
         ("127.0.0.1", {"raft": {"listen": "0.0.0.0:7400"}}, ["raft.unencrypted"]),
         ("127.0.0.1", {"postgresql": {"advertise": "10.0.0.1:5432"}}, ["raft.unencrypted"]),
         ("127.0.0.1", {"http": {"listen": "0.0.0.0:8008"}}, ["raft.unencrypted"]),
+        ("127.0.0.1", {"pgbouncer": {"port": 6432}}, ["raft.unencrypted"]),
         ("10.0.0.1", {}, ["raft.unencrypted"]),
         ("10.0.0.1", {"tls": None}, ["raft.unencrypted"]),
         ("10.0.0.1", {"tls": "off"}, []),

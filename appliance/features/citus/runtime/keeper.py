@@ -36,6 +36,9 @@ _OLDEST_PREPARED = (
     "SELECT coalesce(floor(extract(epoch FROM now() - min(prepared))), 0) FROM pg_prepared_xacts"
     " WHERE starts_with(gid, 'citus_')"
 )
+_IS_UNFINISHED = (
+    "SELECT FROM pg_database WHERE datname = $1 AND NOT datallowconn AND datacl IS NULL AND datconnlimit = -1"
+)
 
 
 class Keeper(Duty):
@@ -118,9 +121,13 @@ class Keeper(Duty):
             session.ask("SET citus.enable_ddl_propagation = off")
             name = sql.Identifier(database).as_string()
             if not session.ask("SELECT FROM pg_database WHERE datname = $1", database):
-                ask_long(session.wire, f"CREATE DATABASE {name}")
+                ask_long(session.wire, f"CREATE DATABASE {name} ALLOW_CONNECTIONS false")
+            if session.ask(_IS_UNFINISHED, database):
+                session.ask("BEGIN")
                 session.ask(f"REVOKE ALL ON DATABASE {name} FROM public")
                 session.ask(f"GRANT CONNECT, TEMPORARY ON DATABASE {name} TO pg_monitor")
+                session.ask(f"ALTER DATABASE {name} ALLOW_CONNECTIONS true")
+                session.ask("COMMIT")
             # Shards must be able to leave a worker whose nearly full disk has made it read-only.
             session.ask(f"ALTER ROLE CURRENT_USER IN DATABASE {name} SET default_transaction_read_only = off")
         if not self.sessions[database].ask(_VERSION):

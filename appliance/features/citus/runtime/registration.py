@@ -20,6 +20,12 @@ SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'Ci
   AND datname = current_database() AND backend_start < pg_conf_load_time()
 """
 """It never reloads its settings, so it would keep trying without the certificate that a new primary gets later."""
+_REPEAT_GRANTS = """
+SELECT format('GRANT %s ON DATABASE %I TO %I', privilege_type, datname, coalesce(rolname, 'public'))
+FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba))) LEFT JOIN pg_authid ON pg_authid.oid = grantee
+WHERE datname = current_database() AND grantee <> datdba AND coalesce(rolname, '') NOT LIKE 'appliance\\_%'
+"""
+"""Citus sends a GRANT to the workers, but does not copy earlier ones to a new worker, whose database admits no role."""
 
 
 class Registration(Duty):
@@ -79,6 +85,9 @@ def _perform(session: Session, step: Move | Add | Drop) -> tuple[str, str]:
                 session.ask("SELECT citus_set_coordinator_host($1, $2)", *address)
             else:
                 session.ask_long("SELECT citus_add_node($1, $2, $3, $4)", *address, group, role, stall_s=_ADD_STALL_S)
+            if group != COORDINATOR and role == "primary":
+                for grant in session.column(_REPEAT_GRANTS):
+                    session.ask(grant)
             return "citus.row_added", join_address(*address)
         case _:
             assert_never(step)

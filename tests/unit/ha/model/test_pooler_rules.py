@@ -81,3 +81,11 @@ def test_an_alias_gets_the_rules_of_its_database():
     assert admitted("app", "10.0.0.9") == ["crm"]
     assert admitted("app", "10.0.0.8") == ["shop", "alias", "blog", "crm"]
     assert admitted("other", "10.0.0.8") == admitted("app", "::1", has_tls=False) == []
+
+
+@pytest.mark.parametrize(
+    ("hba", "user"),
+    [(["host sameuser all all md5"], "app"), (["host sameuser all all reject", "host all all all md5"], "secret")],
+)
+def test_sameuser_is_not_met_or_avoided_through_an_alias(hba, user):
+    assert not pooler_rules(hba, {"app": "secret"}).admit("app", user, "10.0.0.1", has_tls=True)
