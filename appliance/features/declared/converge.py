@@ -121,7 +121,12 @@ class Round:
         if any(role.default_role for role in roles.values()):
             self._settle(session, lambda: rules.default_role_steps(roles, _default_roles(session)))
         self._settle(session, lambda: rules.database_steps(databases, catalog.databases(session)))
-        self._settle(session, lambda: access.access_steps(databases, catalog.access(session), roles))
+        for name, (found, _) in catalog.databases(session).items():
+            is_distributed = self.policy.citus is not None and name in self.policy.citus.databases
+            if is_distributed and name in databases and found.connection_limit != rules.UNFINISHED:
+                with self._connect(name) as own:  # Citus sends a GRANT to the workers only from there
+                    self._settle_access(own, {name: databases[name]})
+        self._settle_access(session, databases)
         self.open_to_all = access.open_to_all(databases, catalog.access(session))
         self._identify(session)
         for name, (found, _) in sorted(catalog.databases(session).items()):
@@ -136,6 +141,9 @@ class Round:
         verifiers = catalog.verifiers(session)
         unwanted = (name for name, role in roles.items() if role.absent or role.password == NO_PASSWORD)
         self.password_removed |= {name for name in unwanted if not verifiers.get(name)}
+
+    def _settle_access(self, session: PrimarySession, databases: Mapping[str, Database]) -> None:
+        self._settle(session, lambda: access.access_steps(databases, catalog.access(session), self.policy.roles))
 
     def _in_database(self, name: str, wanted: Database, owner: str) -> None:
         key, path = f"databases.{name}", ("databases", name)
