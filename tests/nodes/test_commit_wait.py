@@ -74,7 +74,7 @@ def test_a_major_upgrade_names_a_missing_module_before_writes_stop():
     with UpgradeCluster(17, 18, 1) as cluster:
         (modules_of(cluster["n1"]) / "appliance_commit_wait-18.so").unlink()
         primary = cluster.up().primary()
-        assert "PostgreSQL 18 has no commit wait module" in cluster.upgrade("--keep-back", "none", code=4)
+        assert "module is not installed for PostgreSQL 18" in cluster.upgrade("--keep-back", "none", code=4)
         do(primary, "config", "set", "commit_wait=off")
         cluster.upgrade("--dry-run", "--keep-back", "none")
 

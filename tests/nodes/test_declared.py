@@ -79,7 +79,7 @@ def test_failures_pauses_and_drops(tmp_path):
             assert node.command(*words).returncode == 4
 
         node.order("CREATE ROLE shop PASSWORD 'in use'")
-        failed = node.command("config", "set", *SHOP, "databases.late.owner=late", "--yes")
+        failed = node.command("config", "set", *SHOP, "databases.late={owner: late, connect: [shop]}", "--yes")
         assert (failed.returncode, 'role "late" does not exist' in failed.stderr) == (1, True), failed
         assert [each["code"] for each in node.view()["problems"]].count("declared.failed") == 2
         assert node.metrics()["appliance_declared_current"] == 0
