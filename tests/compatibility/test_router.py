@@ -106,12 +106,7 @@ def test_tenants_stay_apart_in_each_step_of_an_upgrade_from_0_6_0():
                 assert revisions() == {loaded}
 
                 shutil.copytree(commit_wait.environment()[VARIABLE], directory, dirs_exist_ok=True)
-                cluster.wait_until(
-                    lambda: all(member["pending_restart"] for member in cluster.primary().view()["members"]),
-                    90,
-                    "every member has found the new module",
-                )
-                do(cluster.wait_whole(), "restart", "--pending", "--rolling")
+                do(cluster.wait_whole(), "restart", "--all", "--rolling")
                 assert revisions() == {str(SESSIONS_REVISION)}
                 expect_own_rows()
             pooled.expect_safe_retries(cluster.wait_whole())

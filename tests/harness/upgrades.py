@@ -165,13 +165,13 @@ def with_poolers(cluster):
 
 
 @contextmanager
-def poolers(cluster):
+def poolers(cluster, program=None):
     """Run a PgBouncer beside each node, and yield them by their connection strings."""
     with ExitStack() as stack:
         found = {}
         for node in cluster:
-            port, text = node.config["pgbouncer"]["port"], printed(node)
-            bouncer = Bouncer(node.directory / "pgbouncer", port, f"{text}query_wait_timeout = 3\n")
+            port, text = node.config["pgbouncer"]["port"], printed(node, program)
+            bouncer = Bouncer(node.directory / "pgbouncer", port, f"{text}query_wait_timeout = 3\n", program=program)
             stack.callback(bouncer.stop)
             found[make_conninfo(cluster.dsn([node]), port=port)] = bouncer
         for dsn in found:

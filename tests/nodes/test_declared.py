@@ -102,7 +102,9 @@ def test_failures_pauses_and_drops(tmp_path):
         assert ("leaked" in text, password in text) == (True, False)
 
         do(node, "pause")
-        assert "paused" in do(node, "config", "set", "roles.shop.absent=true", "databases.shop.absent=true")
+        assert "paused" in do(
+            node, "config", "set", "roles.shop.absent=true", "databases.shop.absent=true", "databases.late.connect=[]"
+        )
         assert login(first) == "shop@shop"
         do(node, "resume")
         wait_for(cluster, node, "current")

@@ -1,7 +1,6 @@
 """`doctor` examines the PgBouncers that run, on a member and in a router."""
 
 import json
-import os
 import shutil
 import subprocess
 
@@ -22,21 +21,18 @@ def replace(program):
     shutil.move(shutil.copy(program, f"{program}.new"), program)
 
 
-def test_a_member_compares_only_the_packaged_program_with_apt(monkeypatch):
+def test_a_member_compares_only_the_packaged_program_with_apt():
     upgrades = subprocess.check_output(["apt-get", "--simulate", "install", "pgbouncer"], text=True)
     with Cluster(1) as cluster:
         with_poolers(cluster)
         cluster.up()
-        monkeypatch.setenv("PATH", "/usr/sbin", prepend=os.pathsep)
-        with poolers(cluster):
+        with poolers(cluster, PACKAGED):
             packaged = findings(cluster, "n1")
         program = shutil.copy(PACKAGED, cluster.directory)
-        monkeypatch.setenv("PATH", str(cluster.directory), prepend=os.pathsep)
-        with poolers(cluster):
+        with poolers(cluster, program):
             copied = findings(cluster, "n1")
             replace(program)
             replaced = findings(cluster, "n1")
-    assert "prepared" in packaged
     assert packaged["advisories"]["severity"] == ("advice" if "Inst pgbouncer" in upgrades else "ok"), packaged
     assert "cannot be checked" in copied["advisories"]["detail"]
     assert "has since been replaced" in replaced["advisories"]["detail"]

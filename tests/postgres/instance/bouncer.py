@@ -13,9 +13,9 @@ from tests.harness.places import give
 from tests.suite.debian import stable_pgbouncer
 
 
-def printed(node) -> str:
-    """Return the member's configuration for the default program, the oldest that pools by transaction."""
-    with patch.dict(os.environ, PATH=f"{stable_pgbouncer().parent}:{os.environ['PATH']}"):
+def printed(node, program=None) -> str:
+    """Return the member's configuration for this program. The default is the oldest that pools by transaction."""
+    with patch.dict(os.environ, PATH=f"{Path(program or stable_pgbouncer()).parent}:{os.environ['PATH']}"):
         return node.command("config", "pgbouncer").stdout
 
 
