@@ -37,7 +37,7 @@ class PoolerRules:
             fits_kind = kind in {"host", "hostssl" if has_tls else "hostnossl"}
             fits_database = _lists(databases, database) or (database == user and _lists(databases, "sameuser"))
             if fits_kind and fits_database and _lists(users, user) and ip_address(address) in ip_network(network):
-                return method == _PASSWORD
+                return bool(method == _PASSWORD)
         return False
 
 
