@@ -17,6 +17,7 @@ import pytest
 from appliance.cli.client.demo_layout import PREFERRED
 from appliance.cli.demo.backups import obstacle
 from appliance.cli.demo.ports import Ports
+from appliance.postgres.config.modules import VARIABLE
 from tests.harness.processes import alive
 
 ROOT = Path(__file__).parents[2]
@@ -197,3 +198,17 @@ def test_two_demos_that_start_together_use_different_ports(directory, beside):
     finally:
         for place in places:
             appliance("demo", "down", "--dir", place)
+
+
+@pytest.mark.timeout(480)
+def test_without_a_compiler_the_demo_says_so_and_loses_nothing(directory, beside, monkeypatch):
+    monkeypatch.setitem(PLACE, "env", PLACE["env"] | {"CC": "no-such-compiler", VARIABLE: str(directory / "none")})
+    up = appliance("demo", "up", "--dir", directory, "--detach")
+    assert (up.returncode, "sets commit_wait to off" in up.stderr) == (0, True), up.stderr
+    until(lambda: healthy(directory), 120)
+    load = beside("demo", "load", "--dir", directory, "--seconds", LOAD_S, "-o", "json")
+    time.sleep(3)
+    assert appliance("demo", "kill-primary", "--dir", directory, "--host").returncode == 0
+    out, err = load.communicate(timeout=120)
+    assert (load.returncode, json.loads(out)["lost"]) == (0, 0), err
+    assert appliance("demo", "down", "--dir", directory).returncode == 0

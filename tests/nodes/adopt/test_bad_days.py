@@ -13,6 +13,7 @@ from tests.harness.old_clusters import PatroniCluster, PlainCluster, Writers, ap
 
 pytestmark = pytest.mark.timeout(400)
 SYNCHRONOUS = "FIRST 1 (n2)"
+FAILOVER = ("--accept", "adopt.failover")
 
 
 def fingerprint(cluster):
@@ -42,7 +43,7 @@ def test_a_watched_server_is_left_alone_and_bad_clusters_are_refused():
         assert (first.health("/primary"), second.health("/replica")) == (503, 200)
         assert "adopt.running" in expect(first.command("bootstrap"), 4).stderr
         assert "adopt.not_released" in expect(first.command("adopt", "--yes"), 4).stderr
-        assert "adopt.order" in expect(second.command("adopt", "release", "--yes"), 4).stderr
+        assert "adopt.order" in expect(second.command("adopt", "release", "--yes", *FAILOVER), 4).stderr
         expect(first.command("adopt", "--dry-run", "--accept", "everything"), 2)
         assert third.end(signal.SIGINT) == 0
         assert fingerprint(cluster) == before
@@ -57,7 +58,7 @@ def test_a_watched_server_is_left_alone_and_bad_clusters_are_refused():
         first.order("SELECT pg_create_logical_replication_slot('feed', 'pgoutput')")
         cluster.wait_until(lambda: len(cluster.streaming()) == 2, 30, "the standbys stream again")
         expect_refusal(cluster, "adopt.logical_slots")
-        expect(first.command("adopt", "--dry-run", "--accept", "adopt.logical_slots"))
+        expect(first.command("adopt", "--dry-run", "--accept", "adopt.logical_slots", *FAILOVER))
         first.order("SELECT pg_drop_replication_slot('feed')")
 
         third.order("SELECT pg_promote()")
@@ -69,7 +70,7 @@ def test_a_watched_server_is_left_alone_and_bad_clusters_are_refused():
 
         first.order("ALTER SYSTEM SET wal_log_hints = on")  # the adoption sets it anyway
         first.order("SELECT pg_reload_conf()")
-        cluster.release("--accept", "adopt.standby")
+        cluster.release("--accept", "adopt.standby", *FAILOVER)
         pid = third.postmaster
         first.order("ALTER SYSTEM SET shared_buffers = '40MB'")
         first.order("SELECT pg_reload_conf()")
@@ -103,7 +104,7 @@ def test_history_files_in_the_archive_count():
             (cluster.directory / f"{timeline:08X}.history").write_text("1\t0/1000000\tan abandoned promotion\n")
         append(first.data_dir / "postgresql.conf", {"restore_command": f"cp {cluster.directory}/%f %p"})
         first.order("SELECT pg_reload_conf()")
-        cluster.plan().watch().release()
+        cluster.plan().watch().release(*FAILOVER)
         cluster.adopt()
         cluster.wait_until(lambda: first.command("switchover", "--yes").returncode == 0, 30, "a switchover")
         assert second.view()["timeline"] == 4

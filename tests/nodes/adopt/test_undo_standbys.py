@@ -191,7 +191,7 @@ def test_the_standbys_can_leave_when_the_primary_has_lost_its_data_after_the_rel
     with PlainCluster() as cluster:
         first, second, third = cluster.build()
         cluster.plan().watch()
-        cluster.release()
+        cluster.release("--accept", "adopt.failover")
         first.tell(signal.SIGSTOP)  # or the node might start the server again
         try:
             move_data_aside(cluster, first)
