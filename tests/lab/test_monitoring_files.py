@@ -32,15 +32,13 @@ def render(directory, monitoring, variables, node_file=""):
     ("monitoring", "variables", "node_file", "https", "admitted"),
     [
         ("", "", "", True, False),
-        ("mon1 ansible_host=192.0.2.9", "", "", False, False),
+        ("mon1 ansible_host=192.0.2.9", "", "", True, False),
         ("mon1 ansible_host=192.0.2.9", "appliance_prometheus=true", "", True, True),
         ("mon1 ansible_host=192.0.2.9", "appliance_prometheus=true", "{http: {}, bootstrap: {}}", False, True),
     ],
     ids=["no monitoring", "own Prometheus", "new cluster", "existing cluster"],
 )
-def test_only_a_new_cluster_with_the_playbooks_prometheus_gains_https(
-    tmp_path, monitoring, variables, node_file, https, admitted
-):
+def test_only_a_new_cluster_gains_https(tmp_path, monitoring, variables, node_file, https, admitted):
     node, rules = render(tmp_path, monitoring, variables, node_file)
     assert node["http"].get("tls", False) == https
     assert "open" not in node["http"]

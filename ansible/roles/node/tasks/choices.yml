@@ -6,7 +6,8 @@
       # Written by ansible. `appliance node --sample` explains it.
       {{ node_chosen | to_nice_yaml(2) }}
   vars:
-    node_choices: "{{ appliance_node.http | d({}) | dict2items | selectattr('key', 'in', ['tls', 'open']) | items2dict }}"
+    node_choices: >-
+      {{ appliance_node.http | d({}) | dict2items | selectattr('key', 'in', ['tls', 'open']) | items2dict }}
     node_chosen: "{{ common_host.node_file | from_yaml | combine({'http': node_choices}, recursive=true) }}"
   when: node_choices | length > 0 and node_chosen != common_host.node_file | from_yaml
   no_log: true # an adopted server's parameters may contain secrets
