@@ -163,6 +163,12 @@ class Layout:
         """Return the backup repository. It exists only if the demo was created with backups."""
         return self.directory / "repository"
 
+    @property
+    def has_commit_wait(self) -> bool:
+        """Whether the demo was created with the commit wait module."""
+        settings = yaml.safe_load(self.nodes[0].config.read_bytes())
+        return "commit_wait" not in settings.get("bootstrap", {}).get("config", {})
+
     @staticmethod
     def load(directory: Path) -> "Layout":
         """Load the demo's manifest, given its directory or that of a site. Raise CommandError if there is no demo."""

@@ -143,8 +143,6 @@ def _layout(place: Path, asked: Asked, ports: Ports) -> Layout:
     layout = plan(place, asked.nodes, ports.reserve_from, asked.sites, asked.workers)
     bin_dir = citus_bin_dir() if asked.workers else None
     has_module = provide_module(place, citus=bool(asked.workers))
-    if not has_module:
-        say(sys.stderr, WITHOUT_MODULES)
     backups = not (layout.other_site or layout.workers or obstacle())
     layout.store(asked.ttl, backups=backups, bin_dir=bin_dir, commit_wait=has_module)
     return layout
@@ -195,6 +193,8 @@ def _problems(layout: Layout) -> list[Document]:
 
 def _announce(layout: Layout, *, default: bool) -> None:
     say(sys.stderr, *(escaped(f"not healthy: {problem['message']}") for problem in _problems(layout)))
+    if not layout.has_commit_wait:
+        say(sys.stderr, WITHOUT_MODULES)
     if layout.router.port():
         say(sys.stderr, *(line for line in layout.router.messages() if line.startswith("warning")))
     say(sys.stdout, *banner(layout, default=default))

@@ -47,7 +47,7 @@ def wait_for_standbys(cluster):
 def adopt_without(cluster, standby):
     first = cluster["n1"]
     cluster.plan().watch()
-    cluster.release()
+    cluster.release("--accept", "adopt.failover")
     set_upstream(standby, "")
     cluster.wait_until(lambda: not standby.order("TABLE pg_stat_wal_receiver"), 30, "the standby stops streaming")
     first.command("adopt", "--yes", "--accept", "adopt.standby", "--timeout", "90s", limit_s=120)

@@ -33,7 +33,7 @@ def test_the_applications_keep_their_passwords_until_a_rotation():
     with Cluster(1) as old, Cluster(2) as new:
         repository = backups.with_backups(old)
         lost = backups.up(old)
-        run(lost, "config", "set", "roles.reports.password=generated", "--yes")
+        run(lost, "config", "set", "roles.reports.password=generated", "databases.app.connect=[reports]", "--yes")
         lost.sql("CREATE TABLE kept AS SELECT generate_series(1, 1000) AS n")
         lost.sql("GRANT SELECT ON kept TO reports")
         run(lost, "backup", "now")

@@ -8,10 +8,12 @@
     follow: false
   throttle: "{{ _appliance_throttle }}"
 
-- name: Write the choices into node.yml, which keeps its owner and mode # noqa: risky-file-permissions
+- name: Write the choices into node.yml
   ansible.builtin.copy:
     dest: "{{ _appliance_file }}"
     content: "{{ node_next_file }}"
+    group: "{{ 'postgres' if node_adopted else 'root' }}"
+    mode: "{{ '0640' if node_adopted else '0644' }}"
   diff: false
   when: node_next_file is defined
 
