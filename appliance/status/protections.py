@@ -29,4 +29,4 @@ def protection_checks(present: CurrentStatus) -> Iterator[HostCheck]:
         if (gap := gaps.get(protection.code)) is not None:
             yield HostCheck(protection.code, False, gap.risk, gap.remedy, advice=gap.is_off)
         elif own:
-            yield HostCheck(protection.code, True, protection.summary, "")
+            yield HostCheck(protection.code, True, protection.summary, "see docs/reference/protections.md")

@@ -73,11 +73,11 @@ def test_r15_a_diverged_member_that_was_killed_as_a_standby_is_rewound(cluster):
     old = cluster.primary()
     others = [node for node in cluster if node is not old]
     with Ledger(cluster) as ledger:
-        go_on_alone(old, ledger)
-        ledger.wait_for_writes(2 * TTL_S)
+        for (walsender,) in old.order("SELECT pid FROM pg_stat_replication"):
+            send(walsender, signal.SIGSTOP)
+        ledger.wait_for_writes(5, more=50)
     for node in others:
         node.end(signal.SIGKILL)
-    old.start()
     cluster.wait_until(lambda: old.writable() is False, 6 * TTL_S, "it runs as a standby, for lack of a quorum")
     old.lose_host()
     for node in others:

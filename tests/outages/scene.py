@@ -122,7 +122,9 @@ class Scene(ExitStack):
         """Suspend a replication client. By default, enough WAL follows to fill its socket."""
         primary = self.primary
         path = Path(f"/proc/{primary.postmaster}/exe").resolve().with_name(program)
-        primary.order("CREATE ROLE consumer LOGIN REPLICATION PASSWORD 'secret'")
+        primary.order(
+            "CREATE ROLE consumer LOGIN REPLICATION PASSWORD 'secret'; GRANT CONNECT ON DATABASE app TO consumer"
+        )
         login = f"host={primary.place.host} port={primary.place.postgres_port} user=consumer password=secret dbname=app"
         process = self._faults.enter_context(subprocess.Popen([path, "--dbname", login, *arguments]))
         self._faults.callback(process.kill)

@@ -1,12 +1,10 @@
 """A planned stop ends sessions and pinned clients between two transactions, on every port."""
 
-import os
 import signal
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
-from pathlib import Path
 
 import psycopg
 import pytest
@@ -18,7 +16,7 @@ from tests.harness.operating import configured, do, tagged
 from tests.harness.outcomes import PIN, Outcomes
 from tests.harness.places import free_ports
 from tests.harness.router import READ, Router, address, current_pgbouncer
-from tests.postgres.instance.bouncer import Bouncer
+from tests.postgres.instance.bouncer import Bouncer, printed
 
 pytestmark = pytest.mark.timeout(300)
 DRAIN_S = 20
@@ -35,12 +33,8 @@ def own():
             cluster[name].config["pgbouncer"] = {"port": port}
         cluster.start()
         cluster.bootstrap()
-        for name, mode in (("n1", "transaction"), ("n2", "session")):
-            with pytest.MonkeyPatch.context() as patch:
-                patch.setenv("PATH", f"{Path(program).parent}:{os.environ['PATH']}")
-                printed = cluster[name].command("config", "pgbouncer").stdout
-            assert "pool_mode = transaction" in printed
-            configuration = printed.replace("pool_mode = transaction", f"pool_mode = {mode}")
+        for name, own_lines in (("n1", ""), ("n2", "pool_mode = session\n")):
+            configuration = printed(cluster[name], program) + own_lines
             directory, port = cluster[name].directory / "pgbouncer", cluster.pooler_ports[name]
             stack.callback(Bouncer(directory, port, configuration, program=program).stop)
         cluster.wait_whole()
