@@ -58,6 +58,7 @@ def test_withdrawn_credentials_stay_withdrawn_after_a_restore_and_its_undo():
             node.config["http"]["tls"] = True
         backups.with_backups(cluster)
         primary = backups.up(cluster)
+        primary.order("GRANT CONNECT ON DATABASE app TO public")
         for name in ("leaver", "locked", "changed", "demoted", "stays"):
             primary.order(f"CREATE ROLE {name} LOGIN PASSWORD '{STOLEN}'")
         primary.order("ALTER ROLE demoted SUPERUSER; GRANT pg_read_all_data TO demoted")
