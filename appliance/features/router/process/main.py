@@ -20,7 +20,7 @@ from appliance.features.router.process.follower import Follower
 from appliance.features.router.process.store import Options, RouterError, log
 from appliance.features.router.rules.routing import ENDPOINTS
 from appliance.node.routing.control import PAUSE_TAKES_S
-from appliance.node.routing.pgbouncer_version import PREPARED_STATEMENTS, version_of, why_untested
+from appliance.node.routing.pgbouncer_version import version_of, why_untested
 from appliance.node.runtime.systemd import notify
 
 _STEP_S = 0.25
@@ -61,12 +61,6 @@ def _check_version(program: str) -> None:
         raise RouterError(f"{program} does not run, or is not PgBouncer 1.17 or later; name another with --pgbouncer")
     if untested := why_untested(version):
         log(f"warning: {untested}. Test a switchover under load before production")
-    if version < PREPARED_STATEMENTS:
-        log(
-            f"warning: PgBouncer {version[0]}.{version[1]} lacks prepared statements, which drivers use by default."
-            " Install 1.21 or later, use the port for sessions, or turn them off: prepare_threshold=None (psycopg),"
-            " statement_cache_size=0 (asyncpg), prepareThreshold=0 (PgJDBC)"
-        )
 
 
 class _Router:
