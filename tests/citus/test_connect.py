@@ -27,6 +27,10 @@ def test_workers_get_the_grants_from_before_and_after_their_link():
             groups.wait_until(
                 lambda group=group: admitted(groups.primary(group)) == [["report"]] * 2, "it has the grants"
             )
-        do(coordinator, "config", "set", *(f"databases.{name}.connect=[]" for name in DATABASES))
+        lost = groups.primary(2)
+        lost.lose_host()
+        withdrawal = (f"databases.{name}.connect=[]" for name in DATABASES)
+        assert coordinator.command("config", "set", *withdrawal, "--yes", limit_s=120).returncode != 0
+        lost.start()
         for group in range(3):
             groups.wait_until(lambda group=group: admitted(groups.primary(group)) == [[], []], "they are revoked")

@@ -121,12 +121,7 @@ class Round:
         if any(role.default_role for role in roles.values()):
             self._settle(session, lambda: rules.default_role_steps(roles, _default_roles(session)))
         self._settle(session, lambda: rules.database_steps(databases, catalog.databases(session)))
-        for name, (found, _) in catalog.databases(session).items():
-            is_distributed = self.policy.citus is not None and name in self.policy.citus.databases
-            if is_distributed and name in databases and found.connection_limit != rules.UNFINISHED:
-                with self._connect(name) as own:  # Citus sends a GRANT to the workers only from there
-                    self._settle_access(own, {name: databases[name]})
-        self._settle_access(session, databases)
+        self._grant_access(session)
         self.open_to_all = access.open_to_all(databases, catalog.access(session))
         self._identify(session)
         for name, (found, _) in sorted(catalog.databases(session).items()):
@@ -141,6 +136,23 @@ class Round:
         verifiers = catalog.verifiers(session)
         unwanted = (name for name, role in roles.items() if role.absent or role.password == NO_PASSWORD)
         self.password_removed |= {name for name in unwanted if not verifiers.get(name)}
+
+    def _grant_access(self, session: PrimarySession) -> None:
+        """Citus sends a GRANT on a database to the workers only from a session in that database.
+
+        So a step that fails there is not tried from another one, where it would succeed on the coordinator alone.
+        """
+        others = dict(self.policy.databases)
+        distributed = self.policy.citus.databases if self.policy.citus is not None else ()
+        for name, (found, _) in catalog.databases(session).items():
+            if name in distributed and name in others and found.connection_limit != rules.UNFINISHED:
+                wanted = {name: others.pop(name)}
+                try:
+                    with self._connect(name) as own:
+                        self._settle_access(own, wanted)
+                except PostgresError as error:
+                    self.failures.setdefault(f"databases.{name}", reason(error))
+        self._settle_access(session, others)
 
     def _settle_access(self, session: PrimarySession, databases: Mapping[str, Database]) -> None:
         self._settle(session, lambda: access.access_steps(databases, catalog.access(session), self.policy.roles))

@@ -129,7 +129,6 @@ def test_a_healthy_start_switchover_and_stop_log_no_problem(pgbouncer):
         cluster.standbys()[0].end(signal.SIGTERM)
         of_nodes = [line for node in cluster for line in node.log() if line["level"] in {"warning", "error"}]
         of_router = re.findall(r"(?im)^.*\b(?:error|warning)\b.*", router.log())
-        of_router = [line for line in of_router if "older than 1.24" not in line]  # true of 1.18
         assert (of_nodes, of_router, re.findall(".*  (?:ERROR|WARNING|FATAL.*postgres@postgres)  .*", postgres)) == (
             [],
             [],
