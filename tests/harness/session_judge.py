@@ -1,11 +1,7 @@
 """Run random interleaved sessions through a port, repeat each on a direct connection, and compare every reply.
 
-A reply may differ in two ways. The direct session is then repeated with the same change, and must agree from there on:
-
-* The port gives a clear error. The direct session fails at the same message.
-* The port analyzes a named statement at its use instead of its Parse. The direct session prepares it again there.
-
-In either case, rows must have the columns that the port last described to the client, and binary parameters the types.
+A reply may differ in one way: the port gives a clear error. The direct session is then repeated with a failure at the
+same message, and must agree from there on.
 """
 
 from collections import Counter
@@ -14,7 +10,7 @@ from dataclasses import dataclass, field
 
 from tests.harness import wire
 from tests.harness.session_script import CLIENTS, Step, script
-from tests.harness.session_statements import CHANGING_TABLES, SCHEMA
+from tests.harness.session_statements import SCHEMA
 from tests.harness.wire import Wire
 
 __all__ = ["POOL_SIZE", "SCHEMA", "judge", "script"]
@@ -25,8 +21,6 @@ _PERMANENT_PINS = {b"prepare", b"setting", b"hidden_state"}
 """The module cannot always see the end of this state. Any other pin must have ended before the script switches."""
 _LAST_REPLY = {"Q": "Z", "S": "Z", "P": "1EZ", "B": "2EZ", "C": "3EZ", "D": "TnEZ", "E": "CIsEZ"}
 _BEFORE_THE_PORTAL = {"exec_bind_message", "FetchPreparedStatement"}
-_OLD_TYPES_HINT = "this pooled connection has prepared the statement for other tables"
-_FAILED_TRANSACTION = "25P02"
 _READ_ONLY = "25006"
 
 
@@ -41,14 +35,6 @@ class _Reply:
         return next((content for each, content in self.contents if each == kind), None)
 
 
-class _StaleTypesError(ConnectionError):
-    """The port has disconnected a client that could misread a statement's types."""
-
-    def __init__(self, error, message_index):
-        super().__init__(error)
-        self.message_index = message_index
-
-
 class _Client:
     def __init__(self, dsn, options):
         self.wire = Wire(dsn, options=options)
@@ -60,17 +46,15 @@ class _Client:
 
     def exchange(self, messages):
         self.wire.send(*messages)
-        return [self._reply(message, index) for index, message in enumerate(messages)]
+        return [self._reply(message) for message in messages]
 
-    def _reply(self, message, index):
+    def _reply(self, message):
         if message == wire.SYNC:
             self._skips_until_sync = False
         if message == wire.FLUSH or self._skips_until_sync:
             return _Reply()
         answer = self.wire.read(until=_LAST_REPLY[message.kind])
         is_fatal = answer.error is not None and answer.error["S"] == "FATAL"
-        if is_fatal and _is_stale(answer.error):
-            raise _StaleTypesError(answer.error, index)
         if is_fatal or self.wire.is_closed:
             raise ConnectionError(f"the connection was closed: {answer.error}")
         self._skips_until_sync = answer.kinds.endswith("E")
@@ -112,18 +96,6 @@ def _history(steps, client, found, changes=None, last=None):
     return "\n".join(lines)
 
 
-def _may_end(client, step, error, *, has_switched):
-    """Return whether the manual allows the port to disconnect this client."""
-    if isinstance(error, _StaleTypesError):
-        request = step.requests[error.message_index]
-        return bool(request.name) and (has_switched or _depends_on_schema(request.statement))
-    return isinstance(error, ConnectionError) and client.is_pinned_permanently and has_switched
-
-
-def _is_stale(error):
-    return error["C"] == "0A000" and "cached plan must not change" in error["M"]
-
-
 def _run_on_port(steps, dsn, switch):
     """Return the replies by the positions of their requests, and the steps of clients that the port had ended."""
     clients, found, left_out = {}, {}, set()
@@ -148,7 +120,7 @@ def _run_on_port(steps, dsn, switch):
                 try:
                     replies = client.exchange([request.message for request in step.requests])
                 except OSError as error:
-                    if _may_end(client, step, error, has_switched=step.client in switched):
+                    if isinstance(error, ConnectionError) and client.is_pinned_permanently and step.client in switched:
                         client.wire.close()
                         ended.add(step.client)
                         left_out.add(number)
@@ -158,7 +130,7 @@ def _run_on_port(steps, dsn, switch):
     return found, left_out
 
 
-def _refusal(request, error):
+def _refusal(error):
     """Return the kind of a clear error, or None for any other reply."""
     if error is None:
         return None
@@ -166,21 +138,11 @@ def _refusal(request, error):
     names_session_port = "session port" in text + error.get("H", "")
     if code == "55000" and "not yet defined in this session" in text:
         return "currval"
-    if request.name and _is_stale(error):
-        return "changed statement"
-    if request.name and code == "26000" and "PGBOUNCER_" in text:
-        return "skipped Parse"  # PgBouncer's own Parse, after an error in the same write
-    if request.name and _OLD_TYPES_HINT in error.get("H", "") and _depends_on_schema(request.statement):
-        return "old parameter types"  # PostgreSQL reads the values before it analyzes a statement again
     if code == "0A000" and names_session_port and "unnamed" in text:
         return "unnamed statement"
     if code in {"0A000", "54000"} and names_session_port:
-        return "changed statement" if "prepared statement" in text else "lasting state"
+        return "lasting state"
     return None
-
-
-def _depends_on_schema(statement):
-    return any(table in statement.text for table in CHANGING_TABLES)
 
 
 def _failing(request, error):
@@ -198,59 +160,6 @@ def _failing(request, error):
     if request.action == "Execute" and text == "COMMIT":
         return [wire.parse("ROLLBACK", f"r{request.use}"), wire.bind(statement=f"r{request.use}"), wire.execute(), fail]
     return [fail]
-
-
-def _on_direct_connection(request, change, found):
-    """Return the messages that stand for a request, and the position of the one whose reply counts."""
-    statement, name = request.statement, request.name
-    if change == "refused":
-        messages = _failing(request, found.error)
-        return messages, len(messages) - 1
-    if change == "already prepared":
-        return [wire.FLUSH], 0
-    messages = [request.message]
-    if change == "analyzed at use":
-        name = f"again {request.use} {request.action}"
-        bind = wire.bind(*statement.values, statement=name, portal=request.portal, results=request.results)
-        use = bind if request.action == "Bind" else wire.describe_statement(name)
-        messages = [wire.parse(statement.text, name, statement.types), use]
-    own = len(messages) - 1
-    if request.action == "Bind":
-        messages.append(wire.describe_statement(name))  # to learn what the rows and the parameters really are
-    return messages, own
-
-
-class _Descriptions:
-    """What the port has described to one client, as a driver caches it."""
-
-    def __init__(self):
-        self._columns, self._types, self._actual, self._misread = {}, {}, {}, {}
-
-    def misreading(self, request, reply, actual):
-        """Note a reply, and return what the client would get wrong. `actual` describes a Bind's statement."""
-        name = request.name
-        if request.action == "Parse" and reply.contents:
-            self._columns.pop(name, None)
-            self._types.pop(name, None)
-        if reply.content("t") is not None:
-            self._types[name] = reply.content("t")
-        if reply.content("T") and request.action != "Query":
-            self._columns[name] = _without_formats(reply.content("T"))
-        if request.action == "Bind" and reply.content("2") is not None:
-            self._actual[request.use] = _without_formats(actual.content("T") or ())
-            is_binary = any(isinstance(value, bytes) for value in request.statement.values)
-            if is_binary and self._types.get(name, actual.content("t")) != actual.content("t"):
-                self._misread[request.use] = f"it sent the types {self._types[name]}, read as {actual.content('t')}"
-        if request.action == "Execute" and reply.contents and not reply.error and request.use in self._misread:
-            return self._misread[request.use]
-        known, columns = self._columns.get(name), self._actual.get(request.use)
-        if request.action == "Execute" and reply.content("D") and known and columns and known != columns:
-            return f"it knows the columns {known}, and got {columns}"
-        return None
-
-
-def _without_formats(columns):
-    return [(name, type_oid) for name, type_oid, _ in columns]
 
 
 class _Comparison:
@@ -274,9 +183,7 @@ class _Comparison:
         for position, request in self._requests.items():
             reply, change = self._found[position], self._changes.get(position)
             if change == "refused":
-                counts.update(("refused", f"refused: {_refusal(request, reply.error)}"))
-            elif change:
-                counts[change] += 1
+                counts.update(("refused", f"refused: {_refusal(reply.error)}"))
             elif reply.error:
                 counts["errors"] += 1
             elif reply.contents and request.action in {"Query", "Execute"}:
@@ -284,7 +191,6 @@ class _Comparison:
         return counts
 
     def _first_difference(self):
-        descriptions = _Descriptions()
         with ExitStack() as stack:
             for number in self._numbers:
                 step = self._steps[number]
@@ -294,57 +200,34 @@ class _Comparison:
                     client = _Client(self._dsn, step.text)
                     stack.enter_context(client.wire)
                     stack.callback(_unlock, client)
-                elif step.action == "send" and (difference := self._compare(client, number, descriptions)):
+                elif step.action == "send" and (difference := self._compare(client, number)):
                     return difference
         return None
 
-    def _compare(self, client, number, descriptions):
-        requests = self._steps[number].requests
+    def _compare(self, client, number):
         plans = [
-            _on_direct_connection(request, self._changes.get((number, index)), self._found[number, index])
-            for index, request in enumerate(requests)
+            _failing(request, self._found[number, index].error)
+            if (number, index) in self._changes
+            else [request.message]
+            for index, request in enumerate(self._steps[number].requests)
         ]
-        replies = iter(client.exchange([message for messages, _ in plans for message in messages]))
-        for index, (request, (messages, own)) in enumerate(zip(requests, plans, strict=True)):
+        replies = iter(client.exchange([message for messages in plans for message in messages]))
+        for index, messages in enumerate(plans):
             position = (number, index)
-            direct = [next(replies) for _ in messages]
-            expected = next((reply for reply in direct[:own] if reply.error), direct[own])
-            change, found = self._changes.get(position), self._found[position]
-            is_replaced = change in {"refused", "already prepared"}
-            if found != expected and not is_replaced:
+            expected, *_ = [next(replies) for _ in messages]
+            if self._found[position] != expected and position not in self._changes:
                 return position, expected
-            if problem := descriptions.misreading(request, found, direct[-1]):
-                self._fail(position, problem)
         return None
 
     def _allow(self, position, expected):
         """Change the direct session so that it can agree at this position, or fail."""
-        request, found = self._requests[position], self._found[position]
-        refusal = _refusal(request, found.error)
+        found = self._found[position]
+        refusal = _refusal(found.error)
         if refusal == "unnamed statement" and not expected.error and not self._was_bound_earlier(position):
             self._fail(position, "the port refused the first use of an unnamed statement")
-        if refusal:
-            self._changes[position] = "refused"
-            return
-        # A failed transaction refuses a new Parse, but describes a statement without columns that it already has.
-        is_described = found.content("n") is not None and expected.content("E") == _FAILED_TRANSACTION
-        is_prepared = request.action == "Parse" and not found.error
-        if request.name and (is_prepared or (request.action == "Describe statement" and is_described)):
-            self._changes[position] = "already prepared"
-            return
-        analysis = self._analysis_of(position)
-        if analysis is None or analysis in self._changes:
+        if not refusal:
             self._fail(position, f"port:   {found}\ndirect: {expected}")
-        self._changes[analysis] = "analyzed at use"
-
-    def _analysis_of(self, position):
-        """Return the position at which the port may have analyzed a named statement."""
-        request = self._requests[position]
-        if not request.name or request.action in {"Parse", "Close statement", "Close portal"}:
-            return None
-        if request.action == "Describe statement":
-            return position
-        return next(at for at, each in self._requests.items() if each.use == request.use and each.action == "Bind")
+        self._changes[position] = "refused"
 
     def _was_bound_earlier(self, position):
         """Return whether the unnamed statement had a Bind, and then a Sync, before this position."""
@@ -372,8 +255,8 @@ def _unlock(client):
 def judge(steps, port, direct, switch=None):
     """Fail at the first silent difference. `direct` returns a connection string.
 
-    Return the counts of `equal` results, equal `errors`, statements `already prepared` or `analyzed at use`,
-    `refused` requests, which are also counted by kind, and clients that the port has `ended`.
+    Return the counts of `equal` results, equal `errors`, `refused` requests, which are also counted by kind, and
+    clients that the port has `ended`.
     """
     found, left_out = _run_on_port(steps, port, switch)
     dsn, counts = direct(), Counter(ended=len({steps[number].client for number in left_out}))

@@ -67,6 +67,8 @@ class _Session:
         self._episodes_left = dice.randrange(1, 16)
         self._cached_values = {name: dice.choice(values) for name, values in sql.CACHED_VALUES.items()}
         self._names = {}
+        self._named_share = dice.choice((0, 0, 0.55))
+        """A client with a named statement is pinned, so most use none."""
         self._unnamed = None
         """The text and the types of the unnamed statement, if they are certain."""
         self._may_hold = False
@@ -99,7 +101,9 @@ class _Session:
         if self._episodes_left < 0:
             self._leave()
             return
-        episodes = {self._ordinary: 12, self._repeat: 2, self._describe_early: 2, self._use_cache: 3}
+        episodes = {self._ordinary: 12, self._repeat: 2, self._use_cache: 3}
+        if self._may_hold or self._named_share:
+            episodes |= {self._describe_early: 2}
         if self._in_block:
             episodes |= {self._end_block: 8, self._savepoint: 4}
         else:
@@ -137,12 +141,12 @@ class _Session:
     def _describe_early(self):
         """Leave time for a migration between a statement's description and its executions."""
         statement = sql.on_migrated_table(self._dice)
-        is_named = not self._may_hold or self._dice.random() < 0.7
+        is_named = not self._may_hold or self._dice.random() < self._named_share
         requests = self._extended(statement, is_named=is_named, describes=True)
         bind_at = [request.action for request in requests].index("Bind")
         self._write([*requests[:bind_at], SYNC])
         self._send(requests[bind_at:])
-        self._send(self._extended(statement, is_named=True))
+        self._send(self._extended(statement, is_named=is_named))
 
     def _use_cache(self):
         """Use one value for the whole session, because a direct connection would keep the first one."""
@@ -216,7 +220,7 @@ class _Session:
         """Return the requests that run a statement once, without Flush and Sync."""
         dice, use, key = self._dice, next(self._numbers), (statement.text, statement.types)
         if is_named is None:
-            is_named = dice.random() < 0.55
+            is_named = dice.random() < self._named_share
         if describes is None:
             describes = dice.random() < 0.3
         if is_named:
@@ -267,9 +271,7 @@ class _Session:
                 batch.append(SYNC)
             elif self._dice.random() < 0.1:
                 batch.append(FLUSH)
-            # PgBouncer answers a known statement's Parse by itself, but only together with the server's next message.
-            may_stall = batch[-1] is FLUSH and request.action == "Parse" and request.name
-            if batch[-1] is not request and self._may_hold and not may_stall and self._dice.random() < 0.8:
+            if batch[-1] is not request and self._may_hold and self._dice.random() < 0.8:
                 self._write(batch)
                 batch = []
         self._write([*batch, requests[-1], SYNC])

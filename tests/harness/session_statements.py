@@ -148,12 +148,7 @@ _LASTING = (
     LastingState(
         "DECLARE held CURSOR WITH HOLD FOR SELECT generate_series({n}, {n} + 5)", ("FETCH held",), "CLOSE held"
     ),
-    # The manual lists that DEALLOCATE accepts an unknown name.
-    LastingState(
-        "PREPARE own AS SELECT {n}",
-        ("EXECUTE own",),
-        "DO 'BEGIN DEALLOCATE own; EXCEPTION WHEN invalid_sql_statement_name THEN END'",
-    ),
+    LastingState("PREPARE own AS SELECT {n}", ("EXECUTE own",), "DEALLOCATE own"),
     LastingState(f"SET app.large = '{'z' * 2900}'", (ALL_SETTINGS.text,), "RESET app.large"),
     LastingState(
         f"SET app.large = '{'w' * 4000}'", ("SELECT current_setting('app.large', true) > '' IS TRUE",), "RESET ALL"
@@ -164,13 +159,11 @@ _PROBES = (
     "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()",
     "SELECT count(*) FROM pg_class WHERE relnamespace = pg_my_temp_schema()",
     "SELECT count(*) FROM pg_cursors WHERE is_holdable",
-    "SELECT count(*) FROM pg_prepared_statements WHERE from_sql",
+    "SELECT name FROM pg_prepared_statements ORDER BY 1",
 )
 """They would show lasting state that another client has left."""
 _RESETS = ("RESET ALL", "RESET ROLE", "SET SESSION AUTHORIZATION DEFAULT", "SET TIME ZONE LOCAL")
 _COLUMN_TYPES = ("int", "text", "bigint", "float4", "numeric")
-CHANGING_TABLES = ("migrated.item", "staging", "address", "FROM other")
-"""Their columns' types differ between clients, or change with a migration."""
 _AMBIGUOUS = ("00501", "00501", "501", b"1234")
 """Each of these is valid input for several of the column types, with another meaning."""
 CACHING_CALLS = {

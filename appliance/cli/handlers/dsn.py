@@ -14,7 +14,7 @@ from appliance.cli.client.node_file import load
 from appliance.cli.client.target import Target, find_target, own_file
 from appliance.cli.handlers import dsn_router
 from appliance.cli.handlers.declared import database_of, expect_connect_privilege, read_declarations
-from appliance.cli.handlers.dsn_drivers import SPELLINGS
+from appliance.cli.handlers.dsn_drivers import JDBC_UNPINNED, SPELLINGS, pooling_note
 from appliance.cli.handlers.dsn_sites import check_bundle, peer_hosts, site_link, write_bundle
 from appliance.cli.handlers.restart import role_of, with_role
 from appliance.cli.term.exits import Code, CommandError
@@ -120,9 +120,10 @@ def dsn(role: Role, form: Form, output: Format, ca: str, via: Via, login: Login)
     hosts = member_hosts(view)
     if via is not Via.MEMBERS:
         hosts = _by_way_of(via, role, hosts, own_file(f"--via {via}"))
+    application = _printable(target, view, form, via, login)
     if via is Via.PGBOUNCER:
-        _warn_if_unprotected(view, "poolers_unprotected")
-    return _print(hosts, _printable(target, view, form, via, login), role, form, output, ca)
+        application = _pooled(application, form, view, "poolers_unprotected")
+    return _print(hosts, application, role, form, output, ca)
 
 
 def router(role: str, form: Form, output: Format, listen: str | None, login: Login, ca: str) -> int:
@@ -142,8 +143,6 @@ def router(role: str, form: Form, output: Format, listen: str | None, login: Log
         port = Layout.load(target.demo).router.port() or port
     view = Client(target.endpoints).cluster()
     application = _printable(target, view, form, Via.ROUTER, login)
-    if role != "session":
-        _warn_if_unprotected(view, "routers_unprotected")
     listed = dsn_router.read_routers(Client(target.endpoints))
     options = dict.fromkeys(("target_session_attrs", *CLIENT_PATIENCE), "")
     notes = [dsn_router.why_not_admitted(listed, host, port, application.user)]
@@ -156,6 +155,8 @@ def router(role: str, form: Form, output: Format, listen: str | None, login: Log
         notes.append(_other_port(role, port))
     say(sys.stderr, *(f"appliance: {note}" for note in notes if note))
     plain = replace(application, ca="", options=options)
+    if role != "session":
+        plain = _pooled(plain, form, view, "routers_unprotected")
     return _print([(host, port + _ROUTER_PORTS[role])], plain, Role.RW, form, output, ca)
 
 
@@ -166,10 +167,16 @@ def _other_port(role: str, port: int) -> str:
     return f"this is a pooled port; start with the session port {session_port}, which --role session gives"
 
 
-def _warn_if_unprotected(view: Document, field: str) -> None:
+def _pooled(application: Application, form: Form, view: Document, field: str) -> Application:
+    """Add what a pooled port needs to the string, or else name it. Django and Npgsql keep no statements."""
     causes = (view.get("pooled_sessions") or {}).get(field, ["the member that answered has no session module"])
     if causes:
         say(sys.stderr, f"appliance: clients of this port share their settings, role and locks: {'; '.join(causes)}")
+    elif form is Form.JDBC:
+        return replace(application, options={**application.options, **JDBC_UNPINNED})
+    elif form not in {Form.DJANGO, Form.NPGSQL}:
+        say(sys.stderr, *pooling_note())
+    return application
 
 
 def all_sites(role: Role, form: Form, output: Format, ca: str, bundle: str, login: Login) -> int:

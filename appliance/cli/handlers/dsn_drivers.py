@@ -8,7 +8,26 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cluster.addresses import is_host, join_address
 
 Pairs = Mapping[str, str]
+JDBC_UNPINNED = {"prepareThreshold": "0"}
+_UNPINNED = (
+    ("psycopg", "pass prepare_threshold=None to connect(), or in SQLAlchemy's connect_args"),
+    ("asyncpg", "pass statement_cache_size=0 to connect()"),
+    ("PgJDBC", "use --format jdbc, which has prepareThreshold=0"),
+    ("pgx 5", "append &default_query_exec_mode=describe_exec"),
+    ("pgx 4", "append &statement_cache_capacity=0"),
+    ("postgres.js", "append &prepare=false"),
+    ("Rails", "append &prepared_statements=false"),
+    ("PHP", "set PDO::ATTR_EMULATE_PREPARES=true"),
+    ("psqlODBC", "set UseServerSidePrepare=0"),
+)
+"""The session module's error names the same options; see limits.c."""
 _NPGSQL_SSL_MODES = {"disable": "Disable", "require": "Require", "verify-full": "VerifyFull"}
+
+
+def pooling_note() -> list[str]:
+    """Name the options without which a driver's connections are pinned on a pooled port."""
+    heading = "appliance: a driver that keeps prepared statements keeps its server connection too; to share it:"
+    return [heading, *(f"  {driver}: {option}" for driver, option in _UNPINNED)]
 
 
 def service(pairs: Pairs) -> list[str]:
@@ -20,7 +39,7 @@ def service(pairs: Pairs) -> list[str]:
 def jdbc(pairs: Pairs) -> list[str]:
     """https://jdbc.postgresql.org/documentation/use/#connection-fail-over"""
     targets = {"read-write": "primary", "prefer-standby": "preferSecondary", "any": "any"}
-    query = {key: pairs[key] for key in ("user", "password", "sslmode", "sslrootcert") if key in pairs}
+    query = {key: pairs[key] for key in ("user", "password", "sslmode", "sslrootcert", *JDBC_UNPINNED) if key in pairs}
     if "target_session_attrs" in pairs:
         query |= {
             "targetServerType": targets[pairs["target_session_attrs"]],

@@ -69,14 +69,11 @@ class Budget:
         available = max(0, self._available(peers) - self._fixed_shares(peers))
         usage = {(*peer.key, name): each for peer in connected for name, each in _usage(peer).items()}
         granted: dict[Claim, int] = {}
-        full: set[Claim] = set()
         for on_standby in (False, True):
             one_server = {claim: each for claim, each in usage.items() if each.on_standby == on_standby}
             granted |= shares.grants(available, one_server, self._granted)
-            if shares.sessions_are_full(available, one_server):
-                full.update(one_server)
         self._granted = granted
-        return shares.messages(usage, granted, full)
+        return shares.messages(usage, granted)
 
 
 def _usage(peer: Peer) -> dict[str, Usage]:

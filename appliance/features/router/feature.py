@@ -11,6 +11,7 @@ FEATURE = Feature(
     routes=".routes:router",
     commands={"router": ".commands:app"},
     used=lambda status: any(not token.revoked for token in status.state.router_tokens),
+    findings=(".status:findings",),
     notices=(".status:notices", ".status:token_notices"),
     views={"routers": ".status:routers_view"},
     metrics=(".status:metrics",),

@@ -86,10 +86,6 @@ class View:
     """what its own PostgreSQL offers; None: not known yet"""
     lacks_module: bool = False
     """set only by a member of 0.6.0: it lacks the module, although `sessions` claims one"""
-    schema_changes: int | None = None
-    """changes when its own PostgreSQL has applied a migration that outdates prepared statements"""
-    migrations: Mapping[str, int] | None = None
-    """the same by database, as `SessionModuleSeen.changes_by_database`; None from a member of 0.5.0"""
 
 
 @frozen
@@ -113,8 +109,6 @@ class Grant:
     connections: Mapping[str, int]
     return_idle: tuple[str, ...] = ()
     """the endpoints whose unused connections another router waits for"""
-    sessions_full: tuple[str, ...] = ()
-    """the endpoints on whose server the sessions and pinned clients have used up their share"""
 
 
 @frozen
@@ -163,6 +157,8 @@ class Status:
     """a value of `pgbouncer_updates.Update`"""
     not_pooled: str = ""
     """why its pooled ports give each client its own server connection"""
+    blocked: bool = False
+    """one of its ports does not serve its clients; `problem` says why"""
 
 
 @frozen

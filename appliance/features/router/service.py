@@ -29,7 +29,6 @@ from appliance.features.router.messages import (
     RouterView,
     encode,
 )
-from appliance.features.router.migrations import Migrations
 from appliance.features.router.rules.routing import ENDPOINTS
 from appliance.features.router.rules.shares import floor_of
 from appliance.features.router.view import sites_of, view_of
@@ -81,7 +80,6 @@ class RouterService(Service):
         self._settings = ""
         self._server_ca = self._read_server_ca()
         self._budget = Budget()
-        self._migrations = Migrations()
         self._pinned: Mapping[str, Pinned] = {}
         """by token; empty until PostgreSQL has answered"""
         self._clock = MajorityClock()
@@ -251,8 +249,6 @@ class RouterService(Service):
                 self._review(_valid(self.node.cluster.view().state))
             peers = [peer for peer in self._hub.peers.values() if peer.socket is not None]
             own = view_of(present, drain, self._share, own)
-            if (module := self._migrations.applied(present)) is not None:
-                own = replace(own, schema_changes=module.schema_changes, migrations=module.changes_by_database)
             view, directories = encode(own), self._encoded_directories(present.state)
             for peer in peers:
                 directory = directories.get(peer.hello.token, b"")
@@ -305,6 +301,7 @@ class RouterService(Service):
             waiting=sum(_count(status.waiting) for status in connected),
             over_budget=0 < self._budget.total < roles * sum(map(floor_of, ENDPOINTS)),
             unprotected=sum(bool(status.unprotected) for status in connected if status.state != "starting"),
+            blocked=sum(status.blocked for status in connected),
             not_pooled=sum(bool(status.not_pooled) for status in connected),
         )
 

@@ -1,4 +1,4 @@
-"""Routers in `status` and `/metrics`. They are not trusted, so they never change the cluster's health."""
+"""Routers in `status` and `/metrics`. They are not trusted, so they change only the application's verdict."""
 
 import time
 from collections.abc import Iterator
@@ -23,6 +23,12 @@ def routers_view(present: CurrentStatus) -> RoutersSeen | None:
     """Prefer the primary's count, because only its routers are drained before a switchover."""
     leader = present.heard().get(present.state.leader or "")
     return (leader.report.routers if leader is not None else None) or present.published.report.routers
+
+
+def findings(present: CurrentStatus) -> Iterator[Finding]:
+    if blocked := (routers_view(present) or RoutersSeen()).blocked:
+        message = f"clients of {counted(blocked, 'router')} wait for a connection, or cannot log in"
+        yield Finding("router.not_serving", "degraded", "", message, _LIST, application=True)
 
 
 def notices(present: CurrentStatus) -> Iterator[Finding]:

@@ -13,6 +13,11 @@ from appliance.words import counted
 if TYPE_CHECKING:
     from appliance.api.http.prometheus import Page
 
+_UNPIN = (
+    "turn off the drivers' statement caches with the options that `appliance dsn --via router` prints,"
+    " or raise max_connections or the pool's size"
+)
+
 
 def of_cluster(present: CurrentStatus) -> PooledClients:
     """Add up all members, because the routers' read ports lead to the standbys."""
@@ -20,12 +25,17 @@ def of_cluster(present: CurrentStatus) -> PooledClients:
     return PooledClients(
         pinned=bounded(by_group(count for member in members for count in member.pinned)),
         refused=bounded(by_group(count for member in members for count in member.refused)),
+        is_full=any(member.is_full for member in members),
     )
 
 
-def notices(present: CurrentStatus) -> Iterator[Finding]:
-    """Report the members' pools that pinned clients may have filled. A router reports and corrects its own."""
+def findings(present: CurrentStatus) -> Iterator[Finding]:
+    """Report clients that fail or wait because others are pinned. A router reports its own waiting clients."""
     heard = present.heard()
+    for name, seen in sorted(heard.items()):
+        if (own := seen.report.pooled_clients) is not None and own.is_full:
+            message = f"{name} refuses pooled clients, because too many are pinned to a server connection"
+            yield Finding("sessions.pool_pinned", "degraded", name, message, _UNPIN, application=True)
     leader = heard.get(present.state.leader or "")
     if leader is None or leader.report.pooled_clients is None:
         return
@@ -40,8 +50,7 @@ def notices(present: CurrentStatus) -> Iterator[Finding]:
                     f"clients of {pool.role} in {pool.database} wait in the PgBouncer of {name}: its pool has"
                     f" {counted(pool.connections, 'connection')}, and {counted(clients, 'client')} pinned"
                 )
-                hint = f"raise default_pool_size in the pgbouncer.ini of {name}, or connect the pinned clients directly"
-                yield Finding("sessions.pool_pinned", "advice", name, message, hint)
+                yield Finding("sessions.pool_pinned", "degraded", name, message, _UNPIN, application=True)
 
 
 def metrics(page: "Page", present: CurrentStatus) -> None:

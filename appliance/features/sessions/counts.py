@@ -4,11 +4,9 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
 from appliance.ha.model.pooled_clients import ClientCount
-from appliance.ha.model.session_module import ALL_DATABASES
 from appliance.postgres.client.session_clients import Group
 
 MOST_GROUPS = 20
-MOST_DATABASES = 16
 
 
 def by_group(counts: Iterable[ClientCount]) -> Counter[Group]:
@@ -27,11 +25,3 @@ def bounded(groups: Mapping[Group, int], keep: Collection[Group] = ()) -> tuple[
     for group, count in groups.items():
         sums[group if group in named else ("", "", group[2])] += count
     return tuple(ClientCount(*group, sums[group]) for group in sorted(sums, key=lambda group: (-sums[group], group)))
-
-
-def recent_migrations(recent: Mapping[str, int], changed: Mapping[str, int], total: int) -> dict[str, int]:
-    """Add the changed counts, and forget the oldest. Too many changes at once count as one of all databases."""
-    if len(changed) > MOST_DATABASES:
-        changed = {ALL_DATABASES: total}
-    older = [(database, count) for database, count in recent.items() if database not in changed]
-    return dict([*older, *changed.items()][-MOST_DATABASES:])

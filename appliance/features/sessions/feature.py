@@ -10,8 +10,8 @@ FEATURE = Feature(
         or config.pgbouncer is not None
         or any(seen.report.has_pooler for seen in snapshot.reports.values())
     ),
-    findings=(".status:findings",),
-    notices=(".status:notices", ".clients:notices"),
+    findings=(".status:findings", ".clients:findings"),
+    notices=(".status:notices",),
     views={"pooled_sessions": ".status:view"},
     metrics=(".status:metrics", ".clients:metrics"),
     status_lines=(("Pooled", "pooled_sessions", ".text:status_lines"),),

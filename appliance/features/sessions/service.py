@@ -1,19 +1,21 @@
-"""Poll the session module for the pinned clients, the refusals and each database's migrations."""
+"""Poll the session module for the pinned clients and the refusals."""
 
-from collections.abc import Iterator, Mapping
+import math
+from collections.abc import Iterator
 
 from appliance.features.sessions import counts
 from appliance.frozen import replace
-from appliance.ha.model.pooled_clients import ClientCount, PooledClients
+from appliance.ha.model.pooled_clients import POOL_FULL, ClientCount, PooledClients
 from appliance.ha.model.reports import Report
-from appliance.ha.model.session_module import ALL_DATABASES
 from appliance.node.features.service import Job, Node, Runtime, Service
+from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
-from appliance.postgres.client.session_clients import Group, read_counts
+from appliance.postgres.client.session_clients import read_counts
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import NodeSnapshot
 
 _POLL_S = 2.0
+_FULL_LASTS_S = 30.0
 
 
 class SessionsService(Service):
@@ -24,61 +26,41 @@ class SessionsService(Service):
         """the start time of the postmaster that all other fields belong to"""
         self._clients: PooledClients | None = None
         """None: the last poll has failed"""
-        self._refused: tuple[ClientCount, ...] = ()
-        self._total = 0
-        self._by_database: Mapping[str, int] = {}
-        """the schema changes, as read when `_total` last changed"""
-        self._migrations: Mapping[str, int] = {}
+        self._refused: tuple[ClientCount, ...] | None = None
+        self._full_s = -math.inf
+        """when a client was last refused because too many were pinned"""
 
     def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
         report = snapshot.report
         if report.running and (module := report.session_module) is not None and module.pins:
             server = report.postmaster_start or self._server
-            total = module.schema_changes
-            yield Job("counts", lambda _: self.poll(server, total), 30.0, key=(server, total))
+            yield Job("counts", lambda _: self.poll(server), 30.0, key=server)
 
     def amend(self, report: Report) -> Report:
-        module = report.session_module
-        if module is None or not module.pins:
-            return report
         is_same_server = report.running and report.postmaster_start in {self._server, ""}
-        return replace(
-            report,
-            session_module=replace(module, migrations=self._migrations),
-            pooled_clients=self._clients if is_same_server else None,
-        )
+        if report.session_module is None or not report.session_module.pins or not is_same_server:
+            return report
+        return replace(report, pooled_clients=self._clients)
 
-    def poll(self, server: str, total: int) -> float:
-        """Read the counts. `total` is the module's count of schema changes, as the control loop has reported it."""
+    def poll(self, server: str) -> float:
         if server != self._server:
             self._clients = None
-            self._refused = ()
-            self._total = 0
-            self._by_database = {}
-            self._migrations = {}
+            self._refused = None
             self._server = server
         try:
             lists = read_counts(self._monitor)
         except PostgresError:
             self._clients = None
-            self._note_migrations(total, None)
             return _POLL_S
+        before = self._refused
         # A group keeps its name, so that no counter of the metrics ever falls.
-        self._refused = counts.bounded(lists["refused"], keep=counts.by_group(self._refused))
-        self._clients = PooledClients(counts.bounded(lists["pinned"]), self._refused)
-        self._note_migrations(total, lists["migrations"])
+        self._refused = counts.bounded(lists["refused"], keep=counts.by_group(before or ()))
+        if before is not None and _when_full(self._refused) > _when_full(before):
+            self._full_s = boottime_s()
+        is_full = boottime_s() - self._full_s < _FULL_LASTS_S
+        self._clients = PooledClients(counts.bounded(lists["pinned"]), self._refused, is_full)
         return _POLL_S
 
-    def _note_migrations(self, total: int, groups: Mapping[Group, int] | None) -> None:
-        """Follow only the changes of the total, which come at most once in a few seconds."""
-        if total == self._total:
-            return
-        if groups is not None:
-            found = {database: count for (_, database, _), count in groups.items()}
-            changed = {database: count for database, count in found.items() if count != self._by_database.get(database)}
-            self._by_database = found
-        else:
-            changed = {ALL_DATABASES: total}
-        self._total = total
-        self._migrations = counts.recent_migrations(self._migrations, changed, total)
-        self.node.wake()
+
+def _when_full(refused: tuple[ClientCount, ...]) -> int:
+    return sum(each.count for each in refused if each.reason == POOL_FULL)

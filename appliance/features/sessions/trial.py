@@ -18,7 +18,6 @@ from appliance.postgres.util.errors import PostgresError
 
 _VALUE = "Tenant " * 40
 _FEATURE_NOT_SUPPORTED = "0A000"
-_BIGINT = 20
 _NOT_DEFINED = "55000"
 _SCHEMA = """
 CREATE SEQUENCE counter CACHE 10;
@@ -76,18 +75,14 @@ def _check_private_structures(conninfo: str) -> None:
     expect(new_client, "")
     expect("SELECT currval('counter')", _NOT_DEFINED)
 
-    connection.prepare(b"PGBOUNCER_1", b"SELECT zip FROM places WHERE zip = $1")
-    connection.describe_prepared(b"PGBOUNCER_1")
     expect("SELECT as_zip('007')", "7")
     expect("ALTER TABLE places ALTER zip TYPE text", "")
     expect("SELECT as_zip('007')", "007")
-    outcome = _outcome(connection.exec_prepared(b"PGBOUNCER_1", [b"1"]))
-    expect("ALTER TABLE places ALTER zip TYPE bigint USING 1", "")
-    described = connection.describe_prepared(b"PGBOUNCER_1")
-    if outcome != _FEATURE_NOT_SUPPORTED or described.nparams != 1 or described.param_type(0) != _BIGINT:
-        raise PostgresError("a shared statement does not follow a change of its columns")
 
+    connection.prepare(b"own", b"SELECT 1")
     for statement, pins in (
+        ("SELECT 1", True),
+        ("DEALLOCATE own", False),
         ("LISTEN news", True),
         ("UNLISTEN news", False),
         ("DECLARE kept CURSOR WITH HOLD FOR SELECT 1", True),

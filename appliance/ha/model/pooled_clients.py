@@ -2,6 +2,8 @@
 
 from appliance.frozen import frozen
 
+POOL_FULL = "pool_full"
+
 
 @frozen
 class ClientCount:
@@ -9,8 +11,8 @@ class ClientCount:
     database: str
     """both are empty in the sum of the groups that are not named"""
     reason: str
-    """listen, advisory_lock, temporary_object, held_cursor, prepare, load, setting, unnamed_statement, hidden_state
-    or currval"""
+    """listen, advisory_lock, temporary_object, held_cursor, prepare, load, setting, unnamed_statement, hidden_state,
+    currval or pool_full"""
     count: int
 
 
@@ -19,6 +21,8 @@ class PooledClients:
     pinned: tuple[ClientCount, ...] = ()
     refused: tuple[ClientCount, ...] = ()
     """since PostgreSQL started"""
+    is_full: bool = False
+    """a client has just been refused, because too many were pinned"""
 
 
 @frozen

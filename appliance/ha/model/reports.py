@@ -131,6 +131,8 @@ class RoutersSeen:
     """connected routers whose pooled ports pass session state between clients"""
     not_pooled: int = 0
     """connected routers whose pooled ports give each client its own server connection"""
+    blocked: int = 0
+    """connected routers with a port that does not serve its clients"""
 
 
 def _connections(senders: tuple[SenderSeen, ...]) -> object:

@@ -23,6 +23,7 @@ from appliance.node.instance.archive_settings import archive_parameters, replay_
 from appliance.node.instance.citus_access import Access
 from appliance.node.instance.connections import Connections
 from appliance.node.instance.installation import Installation
+from appliance.node.routing.server_settings import last_loss, read_defaults
 from appliance.postgres.client import local_confirmer
 from appliance.postgres.config.check_values import check_values
 from appliance.postgres.config.settings import (
@@ -110,6 +111,7 @@ class DesiredSettings:
             delay = {"recovery_min_apply_delay": _milliseconds(standby.source.apply_delay_s)}
         archiving = archive_parameters(self._config, state, policy, self.configured(policy))
         parameters = {
+            **read_defaults(state, self._config.name, in_recovery=in_recovery),
             **self._installation.configuration.usable(policy, self.configured(policy)),
             **kept,
             **delay,
@@ -150,6 +152,7 @@ class DesiredSettings:
             serves_kept=state.upgrade is not None and state.upgrade.current is not None,
             source_roles=self._source_roles(state),
             query_ids=policy.activity.enabled,
+            last_loss=last_loss(state),
         )
         if policy.citus is None:
             return settings

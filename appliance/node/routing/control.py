@@ -108,7 +108,7 @@ class Control(Console):
             time.sleep(POLL_S)
         if lost and "id" in lost[0]:  # KILL_CLIENT came with this column, in 1.24
             pointers = {server["ptr"] for server in lost}
-            self._kill_clients(lambda client: client["link"] in pointers)
+            self.kill_clients(lambda client: client["link"] in pointers)
         elif lost and not _shut_down_sockets(self.pid, lost):
             for name in {server["database"] for server in lost}:
                 self.run(f"KILL {quoted(name)}", f"RESUME {quoted(name)}")
@@ -124,13 +124,14 @@ class Control(Console):
             return
         if parse_version(self.run("SHOW VERSION")[0]["version"]) >= (1, 26):
             names = set(databases)
-            self._kill_clients(lambda client: client["database"] in names)
+            self.kill_clients(lambda client: client["database"] in names)
         self._refuses_writes = refuses_writes
         with suppress(OSError):  # the disk may be full, and the clients must not be disconnected at every check
             self._read_only.touch() if refuses_writes else self._read_only.unlink()
 
-    def _kill_clients(self, matches: Callable[[Row], bool]) -> None:
-        for client in filter(matches, self.run("SHOW CLIENTS")):
+    def kill_clients(self, matches: Callable[[Row], bool]) -> None:
+        """This has no effect before PgBouncer 1.24."""
+        for client in (each for each in self.run("SHOW CLIENTS") if "id" in each and matches(each)):
             try:
                 self.run(f"KILL_CLIENT {client['id']}")
             except PostgresError as error:

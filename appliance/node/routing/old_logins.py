@@ -1,22 +1,24 @@
 """Keep the server connections of clients that logged in before their role's password changed.
 
 PgBouncer logs in to PostgreSQL with the key of a role's last client. After a change of the password, it therefore
-cannot open a connection for that role until one client has logged in with the new password.
+cannot open a connection for that role until one client has logged in with the new password. An earlier client that
+finds no connection is disconnected, so that it logs in again as a direct one would have to.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
-from appliance.ha.model.session_module import ALL_DATABASES
-from appliance.node.routing.console import ADMIN, Console, Row, quoted
+from appliance.node.routing.console import ADMIN, Row, quoted
+from appliance.node.routing.control import Control
 
 KEEP_SERVERS = ("SET server_idle_timeout = 0", "SET server_lifetime = 31536000")
 """These last until the next RELOAD."""
+_WAIT_S = 2
 
 
 class OldLogins:
     """Every method may raise PostgresError."""
 
-    def __init__(self, console: Console) -> None:
+    def __init__(self, console: Control) -> None:
         self._console = console
         self._verifiers: Mapping[str, str] = {}
         self._clients: dict[str, set[tuple[str, str]]] = {}
@@ -45,16 +47,21 @@ class OldLogins:
             self._databases = {server["database"] for server in servers if server["user"] in self._clients}
         self._verifiers = verifiers
 
-    def reconnect_commands(self, databases: Collection[str] = (ALL_DATABASES,)) -> list[str]:
+    def end_waiting_clients(self) -> None:
+        """Call this only while PgBouncer is not paused. Their transactions have not begun."""
+        if self._clients:
+            self._console.kill_clients(
+                lambda client: (
+                    client["user"] in self._clients and client["state"] == "waiting" and int(client["wait"]) >= _WAIT_S
+                )
+            )
+
+    def reconnect_commands(self) -> list[str]:
         """Return the commands that replace the server connections, except those that could not be opened again."""
-        if ALL_DATABASES in databases:
-            self._postponed = set(self._databases)
-            if not self._databases:
-                return ["RECONNECT"]
-            names = {pool["database"] for pool in self._console.pools()}
-        else:  # an operator's own entry can give a database another name
-            names = {row["name"] for row in self._console.run("SHOW DATABASES") if row["database"] in databases}
-            self._postponed |= names & self._databases
+        self._postponed = set(self._databases)
+        if not self._databases:
+            return ["RECONNECT"]
+        names = {pool["database"] for pool in self._console.pools()}
         return [f"RECONNECT {quoted(name)}" for name in sorted(names - self._databases - {ADMIN})]
 
     @property

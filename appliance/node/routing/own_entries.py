@@ -5,6 +5,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
+from appliance.node.routing.sessions import STATEMENTS
+
 _ENTRY = re.compile(r"""("(?:[^"]|"")+"|'(?:[^']|'')+'|[\w.-]+|\*)\s*=(.*)""")
 _POOL_MODE = re.compile(r"(?:^|\s)pool_mode\s*=\s*'?(\w+)")
 _DEEPEST_INCLUDE = 10
@@ -26,6 +28,18 @@ def global_pool_mode(conffile: Path) -> str:
     """Return the pool_mode that the file sets for all entries; empty if it leaves PgBouncer's default."""
     modes = [pool_mode(line) for section, line in _by_section(conffile) if section == "pgbouncer"]
     return next(filter(None, reversed(modes)), "")
+
+
+def has_chosen_statements(conffile: Path, nodes_file: Path, auth_type: str) -> bool:
+    """Return whether the operator has set max_prepared_statements.
+
+    The file that 0.6.0 has printed sets it once, to 200. It is known by its lack of pg_hba.
+    """
+    nodes_lines = set(_lines(nodes_file, _DEEPEST_INCLUDE))
+    lines = [line for _, line in _by_section(conffile) if line.startswith(STATEMENTS)]
+    for line in nodes_lines.intersection(lines):
+        lines.remove(line)
+    return bool(lines) and (auth_type == "hba" or lines != [f"{STATEMENTS} = 200"])
 
 
 def _by_section(conffile: Path) -> Iterator[tuple[str, str]]:

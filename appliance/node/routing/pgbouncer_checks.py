@@ -9,7 +9,6 @@ from typing import assert_never
 from appliance.node.routing.console import Console
 from appliance.node.routing.pgbouncer_updates import LISTS_VALID_DAYS, Update, update_for
 from appliance.node.routing.pgbouncer_version import Version, parse_version, why_untested
-from appliance.node.routing.sessions import POOLS_SINCE
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import HostCheck
 
@@ -34,10 +33,6 @@ def evaluate(banner: str, settings: Mapping[str, str], update: Update) -> Iterat
         return
     name, version = f"PgBouncer {found[0]}", tuple(map(int, found.groups()))
     yield from _untested(version)
-    if version >= POOLS_SINCE and settings.get("max_prepared_statements", "0") == "0":
-        detail = f"{name} does not track prepared statements, so drivers that use them get errors"
-        fix = "set max_prepared_statements = 200 in pgbouncer.ini"
-        yield HostCheck("host.pgbouncer_prepared", False, detail, f"{fix}, or turn them off in the driver", advice=True)
     accepted = settings.get("ignore_startup_parameters", "") + settings.get("track_extra_parameters", "")
     if "extra_float_digits" not in accepted.lower():
         detail = f"{name} refuses clients that send extra_float_digits, such as PgJDBC"

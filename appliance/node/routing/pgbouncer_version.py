@@ -4,7 +4,6 @@ import re
 import subprocess
 
 Version = tuple[int, ...]
-PREPARED_STATEMENTS = (1, 21)
 NEWEST_TESTED = (1, 26)
 
 
@@ -32,6 +31,5 @@ def why_untested(version: Version) -> str:
 
 def driver_settings(version: Version) -> str:
     """Accept what drivers do by default. From 1.20 on, PgJDBC's extra_float_digits is a tracked parameter."""
-    if version < (1, 20):  # with this setting, any client can hang 1.20 to 1.26.0 (CVE-2026-107349)
-        return "ignore_startup_parameters = extra_float_digits\n"
-    return "max_prepared_statements = 200\n" * (version >= PREPARED_STATEMENTS)
+    # With this setting, any client can hang 1.20 to 1.26.0 (CVE-2026-107349).
+    return "ignore_startup_parameters = extra_float_digits\n" if version < (1, 20) else ""

@@ -5,26 +5,25 @@ Each check compares with what PgBouncer reports, because it can be restarted, re
 """
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from threading import Event, Lock, Thread
 
 from appliance.cluster.addresses import is_host, join_address, split_address
 from appliance.config.model import NodeConfig
-from appliance.frozen import replace
 from appliance.ha.model.host_setup import PoolerHba
 from appliance.ha.model.pooled_clients import FullPool
 from appliance.ha.model.pooler_rules import pooler_rules
-from appliance.ha.model.session_module import ALL_DATABASES, migrated
 from appliance.node.routing import upkeep
 from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Row, Target, quoted
-from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, Control, address_of, backends, resolve
+from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, POLL_S, Control, address_of, backends, resolve
 from appliance.node.routing.logins import read_settings_digest, read_verifiers
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
 from appliance.node.routing.pooler_sessions import PoolerSessions
-from appliance.node.routing.sessions import Sessions, marks
+from appliance.node.routing.sessions import Sessions
+from appliance.node.routing.stalled_drain import StalledDrain
 from appliance.node.routing.targets import NOWHERE, Destination
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.client.monitor import Monitor
@@ -66,8 +65,6 @@ class Pooler:
         """Databases that pointed elsewhere even after a reload: the operator's own entries."""
         self._cached_for: object = None
         """The state of the primary when PgBouncer's cached startup parameters were last discarded."""
-        self._migrations: Mapping[str, int] = {}
-        """The last ones for which the server connections were replaced."""
         self.full_pools: tuple[FullPool, ...] = ()
         self._cache_is_stale = False
         self._settled_s = 0.0
@@ -129,10 +126,21 @@ class Pooler:
                     self._unlimited = True
                     self._console.run(_UNLIMITED)
                 self._console.await_logins()
-                self._console.run(*self._session_commands(), "PAUSE", limit_s=self.drain_timeout_s)
+                return self._drain()
             except (PostgresError, OSError) as error:
                 return str(error)
-            return ""
+
+    def _drain(self) -> str:
+        until_s = time.monotonic() + self.drain_timeout_s
+        stalled = StalledDrain(self._console, self.drain_timeout_s)
+        self._console.run(*self._session_commands(), "SHOW VERSION")
+        self._console.start("PAUSE")
+        while remaining := backends(self._console.servers()):
+            if time.monotonic() > until_s:
+                return f"{len(remaining)} still had a transaction after drain_timeout"
+            stalled.step()
+            time.sleep(POLL_S)
+        return ""
 
     def _session_commands(self) -> tuple[str, ...]:
         """Return the commands without which an idle client in session mode would hold up a pause."""
@@ -166,6 +174,7 @@ class Pooler:
         until_s = time.monotonic() + self.drain_timeout_s
         places = resolve(split_address(address))
         asked: tuple[int, ...] = ()
+        stalled = StalledDrain(self._console, self.drain_timeout_s)
         while time.monotonic() < until_s and not hurried():
             servers = self._console.servers()
             if not backends(servers):
@@ -174,6 +183,7 @@ class Pooler:
             if not set(pids) <= set(asked):
                 close_backends(address, pids)
                 asked = pids
+            stalled.step()
             time.sleep(_LEAVE_POLL_S)
 
     @property
@@ -301,9 +311,7 @@ class Pooler:
             if self._sessions.is_overruled():
                 self._point_at(wanted, settings_version)
                 return
-        # Clients that the module does not protect may depend on their connections.
-        migrations = wanted.migrations if marks(self._sessions.connect_option) else {}
-        self._discard_cache((replace(wanted, migrations={}), settings_version, self._role_settings), migrations)
+        self._discard_cache((wanted, settings_version, self._role_settings))
         if wanted.epoch > self._resumed_epoch or self._console.timer is not None:  # also an earlier process's pause
             self._resume()
             self._resumed_epoch = wanted.epoch
@@ -315,6 +323,7 @@ class Pooler:
                 and address_of(server) not in resolve(target)
             )
         )
+        self._old_logins.end_waiting_clients()
         if not self._cache_is_stale:
             self._console.follow_read_only(wanted.refuses_writes, own)
         self._end_abandoned_pause(databases)
@@ -358,26 +367,20 @@ class Pooler:
         self._elsewhere = _pointing_elsewhere(databases, target)
         return databases
 
-    def _discard_cache(self, primary: object, migrations: Mapping[str, int]) -> None:
+    def _discard_cache(self, primary: object) -> None:
         """Make PgBouncer read the primary's startup parameters again if they may have changed.
 
         It gives every client those of a pool's first server connection, including `in_hot_standby` and
         `default_transaction_read_only`, by which libpq rejects a host. RECONNECT discards them. It also aborts server
         logins in progress, and PgBouncer then rejects clients for `server_login_retry`, so it waits for those to end.
-
-        After a migration, RECONNECT also discards that database's prepared statements.
         """
-        all_outdated = primary != self._cached_for or self._old_logins.reconnect_is_due
-        databases = {ALL_DATABASES} if all_outdated else migrated(self._migrations, migrations)
-        if not databases:
-            self._migrations = migrations
+        if primary == self._cached_for and not self._old_logins.reconnect_is_due:
             return
         if time.monotonic() < self._settled_s or "new" in self._console.server_states():
             self._cache_is_stale = True
             return
-        for command in self._old_logins.reconnect_commands(databases):
+        for command in self._old_logins.reconnect_commands():
             self._console.run(command)
-        self._migrations = migrations
         self._cached_for, self._settled_s = primary, time.monotonic() + SETTLE_S
 
     def _end_abandoned_pause(self, databases: list[Database]) -> None:

@@ -6,7 +6,14 @@ from pathlib import Path
 from appliance.node.routing import own_entries, sessions
 from appliance.node.routing.console import Console
 from appliance.node.routing.pgbouncer_version import parse_version
-from appliance.node.routing.sessions import RESET_QUERY, RESET_SETTINGS, SESSION_RESET_QUERY, Sessions
+from appliance.node.routing.sessions import (
+    RESET_QUERY,
+    RESET_SETTINGS,
+    SESSION_RESET_QUERY,
+    STATEMENTS,
+    PoolOptions,
+    Sessions,
+)
 from appliance.words import escaped
 
 _SHARED_MODES = frozenset({"transaction", "statement"})
@@ -17,6 +24,7 @@ class PoolerSessions:
     def __init__(self, console: Console, listen_file: Path, databases_file: Path) -> None:
         """Start from what an earlier node process has written, because PgBouncer may be down."""
         self._console = console
+        self._listen_file = listen_file
         self._databases_file = databases_file
         self.settings = listen_file.read_text("utf-8").partition("\n")[2]
         """for the [pgbouncer] section"""
@@ -52,9 +60,10 @@ class PoolerSessions:
         # After a mere reload, a connected client would go on without its session's state.
         self.needs_restart |= bool(self.connect_option) and mode != (self.pool_mode or running["pool_mode"])
         self.pool_mode = mode
-        self.connect_option = (
-            sessions.connect_option(version, tracked, offered) if is_pooled else sessions.session_option(offered)
-        )
+        if is_pooled:
+            self.connect_option = sessions.connect_option(version, tracked, offered, self._pool_options(running))
+        else:
+            self.connect_option = sessions.session_option(offered)
         self.closed = "" if offered.mode == "off" else self._why_closed(conffile, running["pool_mode"], users)
 
         in_use = offered if is_pooled else Sessions()
@@ -63,9 +72,20 @@ class PoolerSessions:
             self.needs_restart = True
         wanted = sessions.tracked_parameters(version, has_module=in_use.uses_module)
         is_printed = wanted == sessions.tracked_parameters(version, has_module=False)
-        self.settings = "" if is_printed else sessions.tracking_line(wanted)
+        statements = sessions.statements_line(version, offered)
+        self.needs_restart |= is_pooled and STATEMENTS in self.settings and statements not in self.settings
+        self.settings = statements if is_printed else statements + sessions.tracking_line(wanted)
         if not in_use.uses_module:
             self.settings += self._reset_settings(running, is_pooled=is_pooled and "session" not in users.values())
+
+    def _pool_options(self, running: Mapping[str, str]) -> PoolOptions:
+        conffile = Path(running.get("conffile", ""))
+        is_chosen = own_entries.has_chosen_statements(conffile, self._listen_file, running["auth_type"])
+        return PoolOptions(
+            shares_statements=is_chosen and running.get(STATEMENTS, "0") != "0",
+            port=int(running["listen_port"]),
+            size=sessions.pool_size(running),
+        )
 
     def _why_closed(self, conffile: Path, global_mode: str, users: Mapping[str, str]) -> str:
         """Find the operator's settings with which clients would share connections that the module does not protect."""

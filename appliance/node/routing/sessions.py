@@ -4,7 +4,7 @@ See docs/internals/sessions.md.
 """
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 
 from appliance.frozen import frozen
 
@@ -31,7 +31,11 @@ STARTUP_PARAMETERS = (
 RESET_QUERY = "RESET synchronous_commit"
 RESET_SETTINGS = f"server_reset_query = {RESET_QUERY}\nserver_reset_query_always = 1\n"
 """With pooled_sessions off, these keep one client from weakening another's commits."""
+STATEMENTS = "max_prepared_statements"
 _MARKER = "appliance.pooler"
+_OPTION = "option:"
+_READ_ONLY = "SET default_transaction_read_only = on; SET appliance.read_only = on"
+"""The module enforces the second. The first only sets a default, for a server without it."""
 _REQUIRE_MODULE = "SET LOCAL exit_on_error = on; SHOW appliance.session_module"
 """The module defines this parameter when it takes the marker. A server that has lost the module thus serves no client.
 
@@ -68,6 +72,35 @@ class Sessions:
     @property
     def uses_module(self) -> bool:
         return self.has_module and self.mode != "off"
+
+
+@frozen
+class PoolOptions:
+    """What the module must know of a PgBouncer's own settings."""
+
+    shares_statements: bool = False
+    """by the operator's choice"""
+    port: int = 0
+    size: int = 0
+    """of each pool; 0 if a router sizes it"""
+
+    @property
+    def words(self) -> list[str]:
+        words = [f"{_OPTION}shared_statements"] if self.shares_statements else []
+        return [*words, f"{_OPTION}pool:{self.port}:{self.size}"] if self.size else words
+
+
+def pool_size(settings: Mapping[str, str]) -> int:
+    """Return the lowest of the limits that these settings give a pool; 0 if there is none."""
+    limits = (settings.get(name, "") for name in ("default_pool_size", "max_user_connections", "max_db_connections"))
+    return min((int(limit) for limit in limits if limit.isdecimal() and int(limit)), default=0)
+
+
+def statements_line(version: tuple[int, ...], sessions: Sessions) -> str:
+    """Let PgBouncer share prepared statements only without the module, which pins their clients (decision 0104)."""
+    if version < _CARRIES_SINCE:
+        return ""
+    return f"{STATEMENTS} = {200 if sessions.mode == 'off' else 0}\n"
 
 
 def marker_mode(setting: str) -> str:
@@ -125,19 +158,24 @@ def has_protected(option: str) -> bool:
 
 
 def connect_option(
-    version: tuple[int, ...], tracked: Collection[str], sessions: Sessions, *, dedicated: bool = False
+    version: tuple[int, ...], tracked: Collection[str], sessions: Sessions, pool: PoolOptions | None
 ) -> str:
     """Return the end of the `*` entry, which marks connections for the module, and ends abandoned queries.
 
-    `dedicated`: each client keeps its server connection.
+    Without a `pool`, each client keeps its server connection.
     """
     if not sessions.uses_module or not _carries(version, tracked):
-        return session_option(sessions) if dedicated else _as_option(_CHECK_CLIENT)
+        return session_option(sessions) if pool is None else _as_option(_CHECK_CLIENT)
     names = [name for name in tracked if name not in _CARRIER]
     if version >= _APPLIES_UNREPORTED_SINCE:  # it tracks these without being asked
         names += ["search_path", "default_transaction_read_only"]
-    mode = "dedicated" if dedicated else sessions.mode
-    return _as_option(f"SET {_MARKER} = '{mode} {' '.join(dict.fromkeys(names))}'; {_REQUIRE_MODULE}")
+    words = ["dedicated"] if pool is None else [sessions.mode, *pool.words]
+    return _as_option(f"SET {_MARKER} = '{' '.join([*words, *dict.fromkeys(names)])}'; {_REQUIRE_MODULE}")
+
+
+def read_only(option: str) -> str:
+    """Extend a result of `connect_option`, so that the primary refuses the writes of its connections."""
+    return option.replace("connect_query='", f"connect_query='{_READ_ONLY}; ", 1)
 
 
 def session_option(sessions: Sessions) -> str:
@@ -150,10 +188,10 @@ def marks(option: str) -> bool:
     return f"SET {_MARKER}" in option
 
 
-def marker_in(option: str) -> str:
-    """Return the value with which an entry marks its connections; empty if it does not."""
+def marker_in(option: str) -> list[str]:
+    """Return the mode and the parameters with which an entry marks its connections."""
     found = re.search(f"SET {re.escape(_MARKER)} = ''([^']*)''", option)
-    return found[1] if found else ""
+    return [word for word in found[1].split() if not word.startswith(_OPTION)] if found else []
 
 
 def _as_option(query: str) -> str:

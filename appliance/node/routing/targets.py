@@ -1,8 +1,5 @@
 """Decide where clients are routed, as pure functions of this node's status (docs/decisions/0027)."""
 
-from collections.abc import Mapping
-from dataclasses import field
-
 from appliance.cluster.config import policy_in_force
 from appliance.cluster.joint.roles import drains
 from appliance.cluster.records import OperationKind, Phase
@@ -27,8 +24,6 @@ class Destination:
     refuses_writes: bool = False
     sessions: Sessions | None = None
     """None: unknown; a guess could change the pool mode, which disconnects the clients"""
-    migrations: Mapping[str, int] = field(default_factory=dict, hash=False)
-    """see `SessionModuleSeen.changes_by_database`"""
 
 
 NOWHERE = Destination(0, "")
@@ -133,8 +128,7 @@ def destination(present: CurrentStatus) -> Destination | None:
         return None
     module = seen.report.session_module
     sessions = None if module is None else sessions_offered(present, module)
-    migrations = {} if module is None else module.changes_by_database
-    return Destination(held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions, migrations)
+    return Destination(held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions)
 
 
 def sessions_offered(present: CurrentStatus, module: SessionModuleSeen) -> Sessions:

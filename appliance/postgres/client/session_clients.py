@@ -10,11 +10,8 @@ entries (list, database, role, reason, count) AS (
   UNION ALL
   SELECT 'refused', (e ->> 0)::oid, (e ->> 1)::oid, e ->> 2, (e ->> 3)::numeric
   FROM module, json_array_elements(lists -> 'refused') e
-  UNION ALL
-  SELECT 'migrations', (e ->> 0)::oid, NULL, NULL, (e ->> 1)::numeric
-  FROM module, json_array_elements(lists -> 'migrations') e
 )
-SELECT list, coalesce(r.rolname::text, nullif(role, 0)::text), coalesce(d.datname::text, nullif(database, 0)::text),
+SELECT list, coalesce(r.rolname::text, role::text), coalesce(d.datname::text, database::text),
   reason, sum(count)
 FROM entries LEFT JOIN pg_database d ON d.oid = database LEFT JOIN pg_roles r ON r.oid = role
 GROUP BY 1, 2, 3, 4
@@ -31,8 +28,8 @@ Group = tuple[str, str, str]
 
 
 def read_counts(monitor: Monitor) -> dict[str, dict[Group, int]]:
-    """Return the lists `pinned`, `refused` and `migrations`. Raises PostgresError."""
-    lists: dict[str, dict[Group, int]] = {"pinned": {}, "refused": {}, "migrations": {}}
+    """Return the lists `pinned` and `refused`. Raises PostgresError."""
+    lists: dict[str, dict[Group, int]] = {"pinned": {}, "refused": {}}
     for name, role, database, reason, count in monitor.execute_prepared(_COUNTS, (), limit_s=_LIMIT_S):
         lists[name or ""][role or "", database or "", reason or ""] = int(count or 0)
     return lists

@@ -25,8 +25,8 @@ COMMIT_WAIT_PARAMETER = "appliance.interruptible_commit"
 """pg_settings lists it only while the module is loaded."""
 SESSIONS_PARAMETER = "appliance.session_module"
 SESSIONS_REVISION_PARAMETER = "appliance.session_module_revision"
-SESSIONS_REVISION = 3
-"""That of this release's source. Revision 1 lacks the parameter, and no earlier revision pins clients."""
+SESSIONS_REVISION = 4
+"""That of this release's source. Revision 1 lacks the parameter."""
 VARIABLE = "APPLIANCE_COMMIT_WAIT_DIR"
 UNLOADABLE_PATH = re.compile(r"[\s:$]")
 """LD_PRELOAD has no way to quote these characters."""

@@ -200,6 +200,8 @@ class Settings:
     """If set, PostgreSQL trusts these CAs as well as the certificate's."""
     query_ids: bool = False
     """The default of compute_query_id is on, so that the activity history can tell statements apart."""
+    last_loss: str = ""
+    """The session module disconnects the pooled clients that have been connected since before this value."""
 
     @property
     def socket(self) -> Path:
@@ -311,6 +313,7 @@ def effective(settings: Settings, data_dir: Path, floor: ControlData | None = No
         CONFIG_VERSION: str(settings.config_version),
         ADMITS: "on" if settings.admits else "off",
         REFUSES_WRITES: "on" if settings.refuses_writes else "off",
+        **({"appliance.last_loss": settings.last_loss} if settings.last_loss else {}),
         **({"default_transaction_read_only": "on"} if settings.refuses_writes else {}),
         "unix_socket_directories": str(settings.unix_socket_dir),
         **(settings.certificate.parameters() if settings.certificate else {}),

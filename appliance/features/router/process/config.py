@@ -6,15 +6,15 @@ from dataclasses import field
 from pathlib import Path
 
 from appliance.cluster.addresses import is_host, split_address
-from appliance.features.router.process.local_settings import setting_in
+from appliance.features.router.process.local_settings import setting_in, settings_in
 from appliance.features.router.process.store import Options
-from appliance.features.router.rules.routing import ENDPOINTS, SESSIONS
+from appliance.features.router.rules.routing import ENDPOINTS, READS, SESSIONS
 from appliance.features.router.rules.shares import Limits
-from appliance.frozen import frozen, replace
+from appliance.frozen import frozen
 from appliance.node.routing import sessions
 from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.pgbouncer_version import Version, driver_settings
-from appliance.node.routing.sessions import Sessions
+from appliance.node.routing.sessions import STATEMENTS, PoolOptions, Sessions
 
 INI, USERS = "pgbouncer.ini", "users.txt"
 LOG = "recent.log"
@@ -72,20 +72,17 @@ class Route:
     """the server's grant; None: unknown"""
     returns_idle: bool = False
     """another router waits for its unused connections"""
-    sessions_full: bool = False
-    """the sessions and pinned clients have used up their share of the server"""
     pinned: frozenset[int] = frozenset()
     """the server's pinned backends, also those of other routers"""
     on_standby: bool = False
     sessions: Sessions = Sessions()
-    migrations: Mapping[str, int] = field(default_factory=dict)
-    """see `SessionModuleSeen.changes_by_database`"""
     settings: str = ""
     refuses_writes: bool = False
     wait_s: float = 120.0
     """after which a client that has no server gets an error; 0: never"""
     paused_until_s: float = 0.0
     draining: frozenset[str] = frozenset()
+    drain_timeout_s: float = 3.0
     lost: frozenset[str] = frozenset()
     abandons: frozenset[str] = frozenset()
     """the servers that are asked to close this PgBouncer's sessions and pinned clients"""
@@ -99,6 +96,8 @@ class Process:
     tracked: tuple[str, ...] = ()
     is_pooled: bool = False
     """its pool_mode is transaction; otherwise each client keeps its server connection"""
+    shares_statements: bool = False
+    """its pooled clients know their statements by other names than the server"""
 
 
 @frozen
@@ -109,7 +108,6 @@ class Pools:
     closes_idle: bool = False
     closes_busy: bool = False
     """PgBouncer shrinks a pool only by its idle connections, and a saturated pool has none."""
-    refuses_pins: bool = False
 
 
 def tracked_at_start(version: Version, route: Route, own: str) -> tuple[str, ...]:
@@ -121,7 +119,8 @@ def tracked_at_start(version: Version, route: Route, own: str) -> tuple[str, ...
 def process_at_start(name: str, version: Version, route: Route, own: str) -> Process:
     tracked = tracked_at_start(version, route, own)
     is_pooled = name != SESSIONS and not sessions.why_not_pooled(version, tracked, route.sessions)
-    return Process(version, tracked, is_pooled)
+    statements = setting_in(sessions.statements_line(version, route.sessions) + own, STATEMENTS) or "0"
+    return Process(version, tracked, is_pooled, shares_statements=is_pooled and statements != "0")
 
 
 def files_of(name: str, route: Route, options: Options, process: Process, pools: Pools, own: str) -> dict[str, str]:
@@ -129,12 +128,17 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
     host, server_port = split_address(route.server)
     if not is_host(host):
         raise ValueError(f"{route.server!r} has an invalid host; correct postgresql.advertise in node.yml")
-    offered = route.sessions
-    if pools.refuses_pins and offered.mode == "report":
-        offered = replace(offered, mode="refuse")
     if process.version < RELOAD_KEEPS_SERVERS:
         pools = Pools(Limits({}, 1))  # see limit_commands
-    connect_option = sessions.connect_option(process.version, process.tracked, offered, dedicated=not process.is_pooled)
+    port = options.port + ENDPOINTS.index(name)
+    pool = (
+        PoolOptions(process.shares_statements, port, sessions.pool_size(settings_in(own)))
+        if process.is_pooled
+        else None
+    )
+    connect_option = sessions.connect_option(process.version, process.tracked, route.sessions, pool)
+    if name == READS and not route.on_standby:
+        connect_option = sessions.read_only(connect_option)
     by_role = pools.limits.by_role
     named = [role for role in by_role if _NAMEABLE_ROLE.fullmatch(role)]
     text = _TEMPLATE.format(
@@ -146,13 +150,14 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
         connect_option=connect_option,
         users="".join(f"{role} = {_role_limit(by_role[role], own)}\n" for role in named),
         other_roles=max((count for role, count in by_role.items() if role not in named), default=1),
-        port=options.port + ENDPOINTS.index(name),
+        port=port,
         directory=Path(options.directory, name),
         mode="transaction" if process.is_pooled else "session",
     )
     if process.version >= (1, 20) and "extra_float_digits" not in process.tracked:
         text += "ignore_startup_parameters = extra_float_digits\n"  # a router of 0.4.0 has started it
-    text += driver_settings(process.version) + own + _overriding_settings(route, process, pools, own)
+    text += driver_settings(process.version) + sessions.statements_line(process.version, route.sessions)
+    text += own + _overriding_settings(route, process, pools, own)
     users = auth_file(route.verifiers, Path(options.directory, name, USERS))
     return {"ca.crt": route.ca, USERS: users, INI: f"{text}{' = '.join(MARKER)}\n"}
 
@@ -184,6 +189,8 @@ def _role_limit(count: int, own: str) -> str:
 def _overriding_settings(route: Route, process: Process, pools: Pools, own: str) -> str:
     """Return the lines that follow those of local.ini."""
     text = sessions.tracking_line(process.tracked)
+    if setting_in(own, "logfile") == "":  # only the log shows refused logins
+        text += f"logfile = {LOG}\n"
     sizes_pools = _sizes_pools(own)
     if pools.closes_idle and sizes_pools:
         text += "server_idle_timeout = 1\n"

@@ -40,13 +40,13 @@ class Demand:
 
     def _wants(self) -> dict[Pool, int]:
         """Leave out the pinned clients that have connections beside their pools."""
-        pinned = self.pins.beside_pools
+        pinned = self.pins.pinned
         peaks = {pool: max(busy[pool] for _, busy in self._samples) for pool in self._open}
         return {pool: shares.with_headroom(max(0, peak - pinned[pool])) for pool, peak in peaks.items()}
 
     @property
     def usage(self) -> Usage:
-        wanted = sum(self._wants().values()) + self.pins.beside_pools.total()
+        wanted = sum(self._wants().values()) + self.pins.pinned.total()
         return Usage(self._open.total(), wanted, self._limit or 0, pinned=self.pins.pinned.total())
 
     def pools(self, route: Route) -> Pools:
@@ -56,7 +56,7 @@ class Demand:
         elif self._limit is None:
             self._limit = self._open.total()
         roles = tuple(route.verifiers)
-        limits = shares.limits_with_pinned(self._limit, self._floor, roles, self._wants(), self.pins.beside_pools)
+        limits = shares.limits_with_pinned(self._limit, self._floor, roles, self._wants(), self.pins.pinned)
         by_role = Counter[str]()
         for (role, _), count in self._open.items():
             by_role[role] += count
@@ -67,5 +67,4 @@ class Demand:
             limits,
             closes_idle=must_shrink or route.returns_idle,
             closes_busy=must_shrink,
-            refuses_pins=self.pins.are_refused,
         )

@@ -2,7 +2,7 @@
 
 import os
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from threading import Event, Lock, Thread
@@ -17,12 +17,12 @@ from appliance.features.router.process.refusals import Refusals
 from appliance.features.router.process.store import Options
 from appliance.features.router.rules.routing import ENDPOINTS, READS, SESSIONS, WRITES
 from appliance.frozen import replace
-from appliance.ha.model.session_module import ALL_DATABASES, migrated
 from appliance.node.routing.console import RELOAD_LIMIT_S, Row, Target
 from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, POLL_S, Control, address_of, backends, resolve
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins
 from appliance.node.routing.pgbouncer_version import Version, parse_version, version_of
-from appliance.node.routing.sessions import drops_startup_parameters, parameter_names, why_not_pooled
+from appliance.node.routing.sessions import STATEMENTS, drops_startup_parameters, parameter_names, why_not_pooled
+from appliance.node.routing.stalled_drain import StalledDrain
 from appliance.node.routing.upkeep import Upkeep
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable
 from appliance.postgres.util.files import differs
@@ -33,7 +33,7 @@ _HUNG_CHECKS = 15
 """About 30 s. Checks are counted, because a frozen host or a slow name lookup says nothing about PgBouncer."""
 _MODULE_CLOSES_S = 0.25
 """The session module has closed the idle sessions within this time of a pause, unless it is of an earlier release."""
-_STARVED_S = 10
+_STARVED_S = 5
 
 
 class Endpoint:
@@ -44,6 +44,7 @@ class Endpoint:
         self._directory.mkdir(mode=0o700, exist_ok=True)
         self._control = Control(self._directory, self._port)
         self._local, self._waited_s = LocalSettings(self._directory), 0
+        self._resumed_s = 0.0
         self._route: Route | None = None
         self.applied: Route | None = None
         """in force, without connections to its `draining` servers"""
@@ -63,6 +64,7 @@ class Endpoint:
         self._inputs: object = None
         self._files: Mapping[str, str] = {}
         self._refusals = Refusals(self._control, self._directory / LOG)
+        self._stalled: StalledDrain | None = None
         self._drain_began_s: float | None = None
         self._closes_idle_sessions = False
         self.abandoned: Mapping[str, tuple[int, ...]] = {}
@@ -97,6 +99,12 @@ class Endpoint:
         reason = self._refusals.reason
         return f"PostgreSQL refuses the logins for {self.name}: {reason}" if reason else ""
 
+    @property
+    def is_blocked(self) -> bool:
+        """Whether its clients wait or fail, other than in a pause."""
+        is_down = bool(self.problem) and self._unanswered > 1
+        return is_down or self._refusals.persists or self._waited_s >= _STARVED_S
+
     def has_applied(self, route: Route) -> bool:
         """Ignore the grant and the pinned backends, which can change all the time."""
         applied = self.applied
@@ -104,7 +112,6 @@ class Endpoint:
             applied,
             connections=route.connections,
             returns_idle=route.returns_idle,
-            sessions_full=route.sessions_full,
             pinned=route.pinned,
         )
 
@@ -161,19 +168,17 @@ class Endpoint:
             self._local.rejected = own
             self._apply(route, own := self._local.read())
         self._local.accept(own)
-        self.warning = self._local.problem or self._pool_warning()
+        self.warning = self._why_waiting() or self._local.problem
 
-    def _pool_warning(self) -> str:
-        if roles := ", ".join(self._old_logins.roles):
-            return f"all clients of {roles} logged in with an earlier password; connect one with the new password"
-        if self._demand.pins.are_refused:
+    def _why_waiting(self) -> str:
+        if self._waited_s < _STARVED_S:
+            return ""
+        if pinned := self.usage.pinned:
             return (
-                f"pinned clients have filled a pool for {self.name}, and the sessions' share is used up, so LISTEN and"
-                " other session state is refused there; close sessions or pinned clients, or raise max_connections"
+                f"clients for {self.name} wait for a connection, and {pinned} are pinned; turn off the drivers'"
+                " statement caches with the options that `appliance dsn --via router` prints, or enlarge the pool"
             )
-        if self._waited_s >= _STARVED_S:
-            return f"clients for {self.name} wait for a connection: the pool is full, or a server is unreachable"
-        return ""
+        return f"clients for {self.name} wait for a connection: the pool is full, or a server is unreachable"
 
     def _apply(self, route: Route, own: str) -> None:
         self._keep_running(route, own)
@@ -185,13 +190,15 @@ class Endpoint:
             if not control.paused and (route.draining or (self.name == READS and is_orderly)):
                 self._stop_logins()
             self._pause(route, left_s)
-        self._refusals.observe(time.monotonic(), is_changing_server=moves or left_s > 0)
+        log = self._directory / (setting_in(own, "logfile") or LOG)
+        self._refusals.observe(time.monotonic(), log, self._old_logins.roles, is_changing_server=moves or left_s > 0)
         drains_sessions = not self._process.is_pooled and left_s > 0 and route.server in route.draining
         if not drains_sessions:
             self._keep_idle_sessions()
         self._configure(route, own, moves=moves, is_orderly=is_orderly, is_paused=left_s > 0)
         if drains_sessions:
             self._close_idle_sessions(route)
+        self._watch_drain(route, is_draining=left_s > 0 and route.server in route.draining)
         if left_s <= 0 and (last is None or control.timer is not None):
             if control.paused:
                 control.run("RECONNECT")  # discards the cached server_version and settings
@@ -204,6 +211,14 @@ class Endpoint:
         if left_s <= 0 or self.name == READS:
             control.close_servers(lambda server: self._is_lost(route, server))
         self.abandoned = self._find_abandoned(route)
+
+    def _watch_drain(self, route: Route, *, is_draining: bool) -> None:
+        if not is_draining:
+            self._stalled = None
+            return
+        self._stalled = self._stalled or StalledDrain(self._control, route.drain_timeout_s)
+        if backends(self._control.servers()):
+            self._stalled.step()
 
     def _close_idle_sessions(self, route: Route) -> None:
         """Let PgBouncer close the sessions that the module does not. New clients then wait in their login."""
@@ -236,7 +251,8 @@ class Endpoint:
         old_logins = self._old_logins
         if self._process.is_pooled:  # a session keeps its server connection anyway
             old_logins.observe(route.verifiers)
-        refused_pins = self._pools is not None and self._pools.refuses_pins
+        if not is_paused and not self._control.paused:
+            old_logins.end_waiting_clients()
         if self._pools is None or not is_paused:
             self._pools = self._demand.pools(route)
         inputs = (route, own, self._process, self._pools)
@@ -245,16 +261,14 @@ class Endpoint:
             self._inputs = inputs
         files = self._files
         outdated = last is not None and (last.settings, last.refuses_writes) != (route.settings, route.refuses_writes)
-        databases = {ALL_DATABASES} if outdated or old_logins.reconnect_is_due else self._migrated(route)
-        outdated = bool(databases)
+        outdated = outdated or old_logins.reconnect_is_due
         limits = config.limit_commands(self._process, self._pools, own)
         if files != self._loaded or outdated or old_logins.keeps_servers != self._keeps_servers:
-            marks_differently = last is not None and last.sessions != route.sessions
-            marks_differently = marks_differently or refused_pins != self._pools.refuses_pins
+            marks_differently = last is not None and (last.sessions != route.sessions or own != self._local.accepted)
             closes_servers = moves or outdated or marks_differently or self.version < config.RELOAD_KEEPS_SERVERS
             if is_orderly:
                 self._stop_logins() if closes_servers else self._control.await_logins()
-            reconnects = old_logins.reconnect_commands(databases) if outdated and not moves else []
+            reconnects = old_logins.reconnect_commands() if outdated and not moves else []
             kept = KEEP_SERVERS if old_logins.keeps_servers else ()
             self._reload(files, (*limits, *kept, *reconnects), is_new=own != self._local.accepted)
             self._keeps_servers = old_logins.keeps_servers
@@ -264,15 +278,6 @@ class Endpoint:
         self.usage = self._demand.usage
         if self.name != SESSIONS:
             self.not_pooled = why_not_pooled(self.version, self._process.tracked, route.sessions)
-
-    def _migrated(self, route: Route) -> set[str]:
-        """Return the databases of this PgBouncer whose shared statements are outdated."""
-        shares_statements = self._process.is_pooled and route.sessions.uses_module
-        if self._last is None or not shares_statements:
-            return set()
-        if databases := migrated(self._last.migrations, route.migrations):
-            databases &= {ALL_DATABASES, *(each.name for each in self._control.databases())}
-        return databases
 
     def _stop_logins(self) -> None:
         self._loaded = {}  # forces the reload that allows them again
@@ -289,6 +294,9 @@ class Endpoint:
     def _keep_running(self, route: Route, own: str) -> None:
         control = self._control
         if self._must_restart(route, own):
+            if self._process.is_pooled:
+                with suppress(PostgresError):  # let the transactions finish
+                    control.run("PAUSE", limit_s=route.drain_timeout_s)
             child.kill(control.file)
             self._pid = 0
         try:
@@ -305,8 +313,11 @@ class Endpoint:
             pools = []
         if control.pid != self._pid:
             version = parse_version(control.run("SHOW VERSION")[0]["version"])
-            tracked = parameter_names(control.setting("track_extra_parameters"))
-            self._process = Process(version, tracked, is_pooled=control.setting("pool_mode") != "session")
+            running = control.settings()
+            tracked = parameter_names(running.get("track_extra_parameters", ""))
+            is_pooled = running["pool_mode"] != "session"
+            shares_statements = is_pooled and running.get(STATEMENTS, "0") != "0"
+            self._process = Process(version, tracked, is_pooled, shares_statements)
             self._pid, self._loaded, self._last = control.pid, {}, None
             control.drop_timer()
             control.await_logins()
@@ -315,30 +326,26 @@ class Endpoint:
                 return
         self._unanswered = 0
         self.waiting = sum(int(pool["cl_waiting"]) for pool in pools)
-        self._waited_s = 0 if control.paused else max((int(pool["maxwait"]) for pool in pools), default=0)
+        if control.paused:
+            self._resumed_s = time.monotonic()
+        longest_s = max((int(pool["maxwait"]) for pool in pools), default=0)
+        self._waited_s = min(longest_s, int(time.monotonic() - self._resumed_s))
         self.clients = self.waiting + sum(int(pool["cl_active"]) for pool in pools)
         self._demand.observe(pools, time.monotonic())
         self._upkeep.step(time.monotonic(), pools, paused=control.paused or route.paused_until_s > time.monotonic())
         if self._process.is_pooled:
-            self._observe_pins(route, pools)
-
-    def _observe_pins(self, route: Route, pools: Sequence[Row]) -> None:
-        pins = self._demand.pins
-        pins.observe(self._control.servers() if route.pinned else (), route.pinned, time.monotonic())
-        # In a pause, clients wait for another reason. Without a grant, the share is unknown.
-        if not self._control.paused and route.connections is not None:
-            pins.limit(pools, share_is_used_up=route.sessions_full)
+            self._demand.pins.observe(control.servers() if route.pinned else (), route.pinned, time.monotonic())
 
     def _must_restart(self, route: Route, own: str) -> bool:
-        """Return whether PgBouncer has the wrong pool mode, or ignores start-up parameters that a new one refuses.
+        """Return whether PgBouncer pools in the wrong way, or ignores start-up parameters that a new one refuses.
 
-        After a mere reload to another pool mode, a connected client would go on without its session's state.
+        After a mere reload, a connected client would go on without its session's state, or without its statements.
         """
         if not self._pid:
             return False
         running = self._process
         new = config.process_at_start(self.name, self.version, route, own)
-        if running.is_pooled != new.is_pooled:
+        if (running.is_pooled, running.shares_statements) != (new.is_pooled, new.shares_statements):
             return True
         if running.is_pooled and why_not_pooled(self.version, running.tracked, route.sessions):
             return True

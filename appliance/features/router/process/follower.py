@@ -18,7 +18,6 @@ from appliance.features.router.rules.pause import Pause
 from appliance.features.router.rules.routing import READS, SESSIONS, WRITES, Heard
 from appliance.features.router.token import why_outdated
 from appliance.frozen import replace
-from appliance.ha.model.session_module import ALL_DATABASES
 from appliance.node.routing.control import MOST_BACKENDS
 from appliance.node.routing.sessions import Sessions
 from appliance.postgres.util.files import read_text
@@ -47,7 +46,6 @@ class Follower:
         self._sessions = {stored.primary: stored.sessions}
         """by server: what it offered when that was last known"""
         self._cluster_offer: Sessions | None = None
-        self._migrations: dict[str, Mapping[str, int]] = {}
         self._pinned: dict[str, frozenset[int]] = {}
         self._began_s = self._elected_s = self._small_share_s = time.monotonic()
         self._unfit_since_s: dict[str, float] = {}
@@ -130,10 +128,6 @@ class Follower:
         for channel in self.channels.values():
             if not channel.problem and (offer := offers.offer_in(channel.view)) is not None:
                 self._sessions[channel.place.postgres] = offer
-            if channel.view.migrations is not None:
-                self._migrations[channel.place.postgres] = channel.view.migrations
-            elif channel.view.schema_changes is not None:
-                self._migrations[channel.place.postgres] = {ALL_DATABASES: channel.view.schema_changes}
             self._pinned[channel.place.postgres] = channel.pinned.pids
         offered = self._offer_of(self.stored.primary)
         if offered != self.stored.sessions:
@@ -154,6 +148,7 @@ class Follower:
             paused_until_s=self._pause.until_s(now_s),
             draining=draining,
             lost=routing.lost(heard),
+            drain_timeout_s=self.drain_timeout_s,
         )
         self._reader = routing.reader(
             heard, stored.home, self._reader, options.max_lag_s, options.zone, stored.instance
@@ -182,7 +177,6 @@ class Follower:
         route = replace(
             route,
             sessions=offered,
-            migrations=self._migrations.get(route.server, {}),
             pinned=self._pinned.get(route.server, frozenset()),
         )
         # Every member computes the grants for the primary, so another stands in while its node process restarts.
@@ -202,7 +196,6 @@ class Follower:
             route,
             connections=grant.connections.get(name),
             returns_idle=name in grant.return_idle,
-            sessions_full=name in grant.sessions_full,
         )
 
     def _report(self, heard: Sequence[Heard], routes: Mapping[str, Route]) -> None:
@@ -218,6 +211,7 @@ class Follower:
             problem=next(filter(None, self._problems(routes[WRITES])), ""),
             unprotected="pooled_sessions is off" if self.stored.sessions.mode == "off" else "",
             not_pooled=next(filter(None, (each.not_pooled for each in endpoints)), ""),
+            blocked=any(each.is_blocked for each in endpoints),
             client_sslmode=endpoints[0].client_sslmode,
             pinned=sum(each.usage.pinned for each in endpoints),
             pgbouncer_update=self._updates.update.value,
@@ -247,7 +241,7 @@ class Follower:
 
     def _problems(self, writes: Route) -> Iterator[str]:
         """Yield them with the most serious first. An empty text is none."""
-        for each in self._endpoints:
+        for each in sorted(self._endpoints, key=lambda each: not each.is_blocked):
             yield each.problem or each.refusal or each.warning
         yield self.problem
         if not writes.verifiers:

@@ -11,6 +11,7 @@ LOCAL = "local.ini"
 _SETTING = re.compile(r"(\w+)\s*=[ -~\xa0-\U0010ffff]*")
 _FILES = re.compile(r"(?m)^\w+_file *= *(.+)")
 _MANAGED = re.compile(r"listen_(addr|port)|unix_socket_dir|auth_file|pool_mode|stats_period|conffile|pidfile|user")
+_WITHOUT_KEY = re.compile(r"(?i)auth_type *= *(any|trust|plain|cert)")
 
 
 def parse(text: str) -> str:
@@ -23,14 +24,19 @@ def parse(text: str) -> str:
             raise ValueError(f"line {number} is not NAME = VALUE")
         if _MANAGED.fullmatch(found[1]):
             raise ValueError(f"line {number}: the router sets {found[1]} itself")
+        if _WITHOUT_KEY.fullmatch(line):
+            raise ValueError(f"line {number}: with this auth_type, PgBouncer gets no SCRAM key to log in with")
         lines.append(f"{line}\n")
     return "".join(lines)
 
 
+def settings_in(text: str) -> dict[str, str]:
+    """Return the values that a parsed text gives."""
+    return dict(re.findall(r"(?m)^(\w+) *= *(.*)", text))
+
+
 def setting_in(text: str, name: str) -> str | None:
-    """Return the value that a parsed text gives a setting."""
-    values = re.findall(rf"(?m)^{name} *= *(.*)", text)
-    return values[-1] if values else None
+    return settings_in(text).get(name)
 
 
 def _with_file_times(text: str, directory: Path) -> str:

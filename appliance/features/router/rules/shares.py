@@ -1,7 +1,7 @@
 """Share max_connections by demand: a member among the routers' endpoints, and a router among its pools."""
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from typing import TypeVar
 
 from appliance.features.router.messages import Grant, Usage
@@ -77,15 +77,7 @@ def _within(total: int, wants: Mapping[Claim, int]) -> Mapping[Claim, int]:
     return wants if sum(wants.values()) <= total else divide(total, wants)
 
 
-def sessions_are_full(budget: int, usage: Mapping[Claim, Usage]) -> bool:
-    """Return whether one server's sessions and pinned clients have used up their share."""
-    kept = sum(each.open if claim[2] == SESSIONS else each.pinned for claim, each in usage.items())
-    return kept >= int(budget * _SESSIONS_AT_MOST)
-
-
-def messages(
-    usage: Mapping[Claim, Usage], granted: Mapping[Claim, int], sessions_full: Collection[Claim] = ()
-) -> dict[tuple[str, str], Grant]:
+def messages(usage: Mapping[Claim, Usage], granted: Mapping[Claim, int]) -> dict[tuple[str, str], Grant]:
     """Return each router's Grant for one server."""
     is_scarce = any(granted[claim] < each.wanted for claim, each in usage.items())
     found: dict[tuple[str, str], Grant] = {}
@@ -93,9 +85,7 @@ def messages(
         so_far = found.get((token, instance), Grant({}))
         has_too_many = is_scarce and usage[token, instance, endpoint].open > count
         return_idle = (*so_far.return_idle, endpoint) if has_too_many else so_far.return_idle
-        is_full = (token, instance, endpoint) in sessions_full
-        full = (*so_far.sessions_full, endpoint) if is_full else so_far.sessions_full
-        found[token, instance] = Grant({**so_far.connections, endpoint: count}, return_idle, full)
+        found[token, instance] = Grant({**so_far.connections, endpoint: count}, return_idle)
     return found
 
 

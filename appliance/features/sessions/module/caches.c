@@ -1,14 +1,15 @@
 /*
  * Keep a client from getting a plan or a type that was made for another client's settings, or for an older schema.
  *
- * When a setting or the schema changes, the caches are dropped twice: at once, because they may come from other clients,
- * and at the release, because this client has filled them since. In between, they behave as on a direct connection.
+ * Clients share what a backend caches for functions, domains and foreign keys. When a setting or the schema changes, that
+ * is dropped twice: at once, because it may come from other clients, and at the release, because this client has filled
+ * it since. In between, and so for as long as a client is pinned, the caches behave as on a direct connection.
  */
 #include "sessions.h"
 
 #include "access/htup_details.h"
 #include "access/transam.h"
-#include "access/xlog.h"
+#include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "commands/proclang.h"
@@ -50,10 +51,12 @@ typedef struct Compiled
 	int			dependencies;
 } Compiled;
 
-uint64		cache_drops;
-
 static bool is_outdated;
 static int	outdated_dependencies;
+
+/* Only an IMMUTABLE function can bring the value of an application's own setting, such as app.tenant, into a plan. */
+static bool has_used_immutable_function;
+static bool has_changed_own_setting;
 
 /* The PL/pgSQL functions that were compiled since the last drop. PostgreSQL never frees these structures. */
 static HTAB *compiled;
@@ -83,8 +86,7 @@ drop_compiled_functions(int dependencies)
 static void
 drop(void)
 {
-	cache_drops++;
-	ResetPlanCache();
+	statements_drop_plans();
 	CallSyscacheCallbacks(CONSTROID, 0);	/* the constraints of domains are planned expressions too */
 	drop_compiled_functions(ON_SETTINGS);
 }
@@ -104,6 +106,22 @@ static const char *const harmless_settings[] = {
 	"transaction_timeout", "synchronous_commit"
 };
 
+static bool
+is_own_setting(const char *name)
+{
+	return strchr(name, '.') && (!GetConfigOption(name, true, false) || GetConfigOptionFlags(name, true) & GUC_CUSTOM_PLACEHOLDER);
+}
+
+/* Only the commit shows which setting the function has changed. */
+void
+caches_note_set_config(void)
+{
+	has_changed_own_setting = true;
+	if (has_used_immutable_function)
+		caches_outdate();
+	drop_compiled_functions(ON_SEARCH_PATH);
+}
+
 /* The name is NULL for all settings. */
 void
 caches_note_setting(const char *name)
@@ -111,17 +129,21 @@ caches_note_setting(const char *name)
 	for (int i = 0; name != NULL && i < lengthof(harmless_settings); i++)
 		if (strcmp(name, harmless_settings[i]) == 0)
 			return;
-	caches_outdate();
+	if (name != NULL && is_own_setting(name) && !has_used_immutable_function)
+		has_changed_own_setting = true;
+	else
+		caches_outdate();
 }
 
 void
 caches_release(void)
 {
-	if (is_outdated)
+	if (is_outdated || (has_changed_own_setting && has_used_immutable_function))
 		drop();
 	else if (outdated_dependencies != 0)
 		drop_compiled_functions(outdated_dependencies);
 	is_outdated = false;
+	has_changed_own_setting = false;
 	outdated_dependencies = 0;
 }
 
@@ -142,13 +164,15 @@ count_settings(HeapTuple function, const char *start)
 	return found;
 }
 
-/* Call this before a function runs. Many set only the search path, which PostgreSQL compares for each plan by itself. */
+/* Many functions set only the search path, which PostgreSQL compares for each plan by itself. */
 void
-caches_note_set_clause(HeapTuple function)
+caches_note_function(HeapTuple function, bool is_called)
 {
-	int			search_paths = count_settings(function, SEARCH_PATH);
+	Form_pg_proc definition = (Form_pg_proc) GETSTRUCT(function);
+	int			search_paths = is_called ? count_settings(function, SEARCH_PATH) : 0;
 
-	if (count_settings(function, "") > search_paths)
+	has_used_immutable_function |= definition->provolatile == PROVOLATILE_IMMUTABLE && definition->prolang != ClanguageId;
+	if (is_called && count_settings(function, "") > search_paths)
 		caches_outdate();
 	else if (search_paths > 0 && !(outdated_dependencies & ON_SEARCH_PATH))
 	{
@@ -161,8 +185,6 @@ caches_note_set_clause(HeapTuple function)
 static void
 on_schema_change(Datum unused, SysCacheIdentifier cache, uint32 hash)
 {
-	if (RecoveryInProgress())	/* a primary does this only for migrations */
-		descriptions_renew_stamp();
 	caches_outdate();
 }
 
@@ -179,6 +201,25 @@ declares_own_types(PLpgSQL_function *function, const char *body)
 			return true;
 	}
 	return strchr(body, '%') != NULL && strcasestr(body, "type") != NULL;
+}
+
+/* The analysis turns a literal such as 'now' or '[today,)' into a value. A wrong guess only costs a compilation. */
+static bool
+names_current_time(const char *body)
+{
+	static const char *const words[] = {"now", "today", "tomorrow", "yesterday"};
+
+	for (int i = 0; i < lengthof(words); i++)
+		for (const char *found = body; (found = strcasestr(found, words[i])) != NULL; found++)
+		{
+			const char *before = found;
+
+			while (before > body && strchr("[({, ", before[-1]) != NULL)
+				before--;
+			if (before > body && strchr("'$\"", before[-1]) != NULL && found[strlen(words[i])] != '(')
+				return true;
+		}
+	return false;
 }
 
 static void

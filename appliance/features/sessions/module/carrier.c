@@ -16,13 +16,10 @@
 
 /*
  * One more piece stands for the defaults. If only these differ, PgBouncer's query is thus still known as a handover.
- * That piece also holds the client's stamp and its pin, each after a mark.
+ * That piece also holds the marks of losses.c, and the client's pin.
  */
 #define ALL_PIECES (PIECES + 1)	/* the same number as in node/routing/sessions.py */
 #define NEW_CLIENT 'x'			/* not in ALPHABET */
-#define STAMP_MARK ",s"
-#define STAMP_FORMAT STAMP_MARK "%llx.%llx.%llx.%x.%x.%x.%x.%d"
-#define STAMP_BYTES (offsetof(Stamp, includes_parameters) + sizeof(int))	/* without the padding */
 #define PIN_MARK ",p"
 
 /*
@@ -42,16 +39,13 @@ typedef struct StartupParameter
 
 static List *startup_parameters;
 
-Stamp		client_stamp;
-
 static Session at_login;
 static Session committed;
 static Session pending;
 static bool has_pending;
+const Session *const client_session = &committed;
 
 static char defaults_checksum[11];
-static Stamp reported_stamp;
-static bool stamp_was_ahead;
 static bool is_pinned;
 
 static Piece reported[ALL_PIECES];
@@ -63,12 +57,6 @@ static bool had_handover;
 static bool needs_report;
 static bool is_announced;
 static bool is_unused;			/* no client has run anything on this connection */
-
-const Session *
-carrier_session(void)
-{
-	return &committed;
-}
 
 /* Change an entry that is no setting, whatever becomes of the transaction. Return false if it does not fit. */
 bool
@@ -92,31 +80,30 @@ carrier_remove_all(char kind)
 			carrier_put(kind, entry.name, NULL);
 }
 
-/* The names are separated by spaces. */
 void
-carrier_start(const char *names)
+carrier_add_startup_parameter(const char *name)
 {
-	char	   *rest = pstrdup(names);
-	char	   *name;
+	const char *initial = GetConfigOption(name, true, true);
+	MemoryContext outer;
+	StartupParameter *parameter;
 
-	while ((name = strsep(&rest, " ")) != NULL)
-	{
-		const char *initial = GetConfigOption(name, true, true);
-		MemoryContext outer;
-		StartupParameter *parameter;
+	if (initial == NULL && strchr(name, '.') == NULL)
+		return;					/* this version of PostgreSQL lacks it */
+	if (settings_are_tracked(name))
+		return;					/* drivers rely on its reports */
+	outer = MemoryContextSwitchTo(TopMemoryContext);
+	parameter = palloc(sizeof(StartupParameter));
+	*parameter = (StartupParameter) {pstrdup(name), pstrdup(initial ? initial : ""), true};
+	startup_parameters = lappend(startup_parameters, parameter);
+	MemoryContextSwitchTo(outer);
+	if (mode != DEDICATED && GetConfigOptionFlags(name, true) & GUC_REPORT)
+		settings_stop_reports(name);
+}
 
-		if (initial == NULL && strchr(name, '.') == NULL)
-			continue;			/* this version of PostgreSQL lacks it */
-		if (settings_are_tracked(name))
-			continue;			/* drivers rely on its reports */
-		outer = MemoryContextSwitchTo(TopMemoryContext);
-		parameter = palloc(sizeof(StartupParameter));
-		*parameter = (StartupParameter) {pstrdup(name), pstrdup(initial ? initial : ""), true};
-		startup_parameters = lappend(startup_parameters, parameter);
-		MemoryContextSwitchTo(outer);
-		if (mode != DEDICATED && GetConfigOptionFlags(name, true) & GUC_REPORT)
-			settings_stop_reports(name);
-	}
+void
+carrier_start(void)
+{
+	losses_receive("");
 	if (mode != DEDICATED)
 		settings_stop_reports(GUARD);
 	settings_record(settings_from_login(), &at_login, false);
@@ -308,36 +295,6 @@ read_startup(List *changed)
 	settings_read_startup(changed, &defaults, &pending.carried);
 }
 
-static void
-read_stamp(void)
-{
-	const char *text = in_handover ? strstr(received[PIECES], STAMP_MARK) : NULL;
-	unsigned long long since = 0;
-	unsigned long long number = 0;
-	unsigned long long lsn = 0;
-	Stamp		stamp = {0};
-
-	if (text != NULL)
-		sscanf(text, STAMP_FORMAT, &since, &number, &lsn, &stamp.taken_at.timeline, &stamp.taken_at.system,
-			   &stamp.server, &stamp.search_path, &stamp.includes_parameters);
-	stamp.since = since;
-	stamp.number = number;
-	stamp.taken_at.lsn = lsn;
-
-	/* A stamp from another history says nothing about this one, so every statement may have changed since. */
-	stamp_was_ahead = since != 0 && stamp.server != shared->server && !history_includes(stamp);
-	if (stamp_was_ahead && !history_may_reach(stamp))
-		stamp.since = 1;
-	client_stamp = stamp;
-}
-
-/* Return whether this server lacks WAL that preceded the client's stamp. A standby can catch up at any time. */
-bool
-carrier_stamp_is_ahead(void)
-{
-	return stamp_was_ahead && !history_includes(client_stamp);
-}
-
 static bool
 have_equal_settings(const State *one, const State *other)
 {
@@ -366,7 +323,7 @@ take_over(List *changed)
 		settings_apply(&committed.carried, &pending.carried, changed);
 		caches_outdate();
 	}
-	read_stamp();
+	losses_receive(is_new || mode == DEDICATED ? "" : received[PIECES]);
 	foreach(cell, changed)
 	{
 		StartupParameter *parameter = startup_parameter(((struct config_generic *) lfirst(cell))->name);
@@ -382,12 +339,13 @@ carrier_before_commit(void)
 {
 	List	   *changed = settings_changed();
 
+	needs_report |= is_pooled() && losses_before_commit();
 	if (in_handover || (is_unused && changed != NIL))
 		take_over(changed);
 	else if (changed != NIL && mode != DEDICATED)
 	{
 		pending = committed;
-		settings_record(changed, &pending, mode == REFUSING);
+		settings_record(changed, &pending, true);
 	}
 	else
 		return;
@@ -410,7 +368,6 @@ carrier_after_transaction(bool is_commit)
 static int
 current_pieces(Piece *pieces)
 {
-	const char *stamp = "";
 	const char *pin = "";
 	int			used;
 
@@ -420,13 +377,9 @@ current_pieces(Piece *pieces)
 		return ALL_PIECES;
 	}
 	used = state_encode(&committed.carried, pieces);
-	if (client_stamp.since != 0)
-		stamp = psprintf(STAMP_FORMAT, (unsigned long long) client_stamp.since, (unsigned long long) client_stamp.number,
-						 (unsigned long long) client_stamp.taken_at.lsn, client_stamp.taken_at.timeline, client_stamp.taken_at.system,
-						 client_stamp.server, client_stamp.search_path, client_stamp.includes_parameters);
 	if (is_pinned)
 		pin = psprintf(PIN_MARK "%d.%lld", MyProcPid, (long long) MyStartTimestamp);
-	snprintf(pieces[PIECES], sizeof(Piece), "%s%s%s", defaults_checksum, stamp, pin);
+	snprintf(pieces[PIECES], sizeof(Piece), "%s%s%s", defaults_checksum, losses_marks(), pin);
 	return strcmp(pieces[0], had_handover ? received[0] : reported[0]) != 0 ? used : 0;
 }
 
@@ -467,11 +420,8 @@ carrier_answers_pooler(void)
 void
 carrier_report(bool pins)
 {
-	bool		has_new_stamp = memcmp(&client_stamp, &reported_stamp, STAMP_BYTES) != 0;
-
-	needs_report |= pins != is_pinned || has_new_stamp;
+	needs_report |= pins != is_pinned;
 	is_pinned = pins;
-	reported_stamp = client_stamp;
 	if (needs_report || !is_announced)
 		send_reports();
 	had_handover = false;

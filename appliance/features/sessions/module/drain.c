@@ -32,7 +32,6 @@
 #define FIRST_INPUT_MS 10
 
 static TimeoutId grace_timeout;
-static volatile int *drained_pid;
 
 /* The start of the client's last message, if that has been answered and no transaction is open. Otherwise 0. */
 static volatile TimestampTz idle_after;
@@ -56,7 +55,7 @@ now_ms(void)
 static bool
 is_draining(void)
 {
-	if (*drained_pid == MyProcPid)
+	if (((volatile Holder *) status_own_holder())->drained_pid == MyProcPid)
 		return true;
 	return shared->drain_until_ms != 0 && now_ms() < shared->drain_until_ms;
 }
@@ -140,14 +139,19 @@ close_gently(int code, Datum unused)
 	discard_input(LINGER_MS, LINGER_MS);
 }
 
+static void
+on_exit_of_backend(int code, Datum unused)
+{
+	status_release();
+}
+
 void
 drain_start(void)
 {
 	grace_timeout = RegisterTimeout(USER_TIMEOUT, on_end_of_grace);
-	drained_pid = &shared->holders[MyProc - ProcGlobal->allProcs].drained_pid;
-	if (*drained_pid != 0)		/* an earlier backend can have had this pid */
-		*drained_pid = 0;
+	*status_own_holder() = (Holder) {0};	/* an earlier backend can have had this pid */
 	pqsignal(DRAIN_SIGNAL, on_signal);
+	before_shmem_exit(on_exit_of_backend, 0);
 	on_proc_exit(close_gently, 0);
 }
 
@@ -256,11 +260,11 @@ void
 drain_explain(ErrorData *error)
 {
 	bool		is_drained = is_closing && error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN;
-	bool		is_stale_client = error->sqlerrcode == ERRCODE_FEATURE_NOT_SUPPORTED;
+	bool		has_lost_data = error->sqlerrcode == ERRCODE_CRASH_SHUTDOWN;	/* see losses.c */
 
 	if (error->elevel != FATAL)
 		return;
-	has_sent_error = error->output_to_client && (is_drained || is_stale_client);
+	has_sent_error = error->output_to_client && (is_drained || has_lost_data);
 	if (!is_drained)
 		return;
 	error->detail = pstrdup("The server is about to stop. No transaction was open, and no further statement has run.");

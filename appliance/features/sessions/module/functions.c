@@ -33,10 +33,10 @@ functions_check_builtin(Oid function)
 		case F_PG_TRY_ADVISORY_LOCK_INT4_INT4:
 		case F_PG_TRY_ADVISORY_LOCK_SHARED_INT8:
 		case F_PG_TRY_ADVISORY_LOCK_SHARED_INT4_INT4:
-			pins_refuse(REASON_ADVISORY_LOCK);
+			pins_admit(REASON_ADVISORY_LOCK);
 			break;
 		case F_SET_CONFIG:
-			caches_outdate();
+			caches_note_set_config();
 			break;
 		case F_CURRVAL:
 		case F_LASTVAL:
@@ -55,7 +55,7 @@ functions_check_builtin(Oid function)
 #else
 		case F_PG_START_BACKUP:
 #endif
-			pins_hold(REASON_HIDDEN_STATE);
+			pins_admit(REASON_HIDDEN_STATE);
 			break;
 	}
 }
@@ -70,7 +70,7 @@ functions_check_block(DoStmt *block)
 		DefElem    *option = lfirst(cell);
 
 		if (strcmp(option->defname, "language") == 0 && strcmp(defGetString(option), "plpgsql") != 0)
-			pins_hold(REASON_HIDDEN_STATE);
+			pins_admit(REASON_HIDDEN_STATE);
 	}
 }
 
@@ -122,9 +122,8 @@ check_function(Oid function, bool is_called)
 	if (!HeapTupleIsValid(tuple))
 		return;
 	if (may_keep_state(tuple))
-		pins_hold(REASON_HIDDEN_STATE);
-	if (is_called)
-		caches_note_set_clause(tuple);
+		pins_admit(REASON_HIDDEN_STATE);
+	caches_note_function(tuple, is_called);
 	ReleaseSysCache(tuple);
 }
 

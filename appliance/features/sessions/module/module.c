@@ -5,6 +5,7 @@
 #include <sys/mman.h>
 #include <sys/random.h>
 
+#include "catalog/objectaccess.h"
 #include "catalog/pg_proc.h"
 #include "commands/prepare.h"
 #include "executor/executor.h"
@@ -16,6 +17,7 @@
 
 #define MARKER "appliance.pooler"
 #define DRAINABLE "appliance.drainable"
+#define READ_ONLY "appliance.read_only"
 #define DRAIN "appliance.drain"
 #define DRAIN_BACKENDS "appliance.drain_backends"
 
@@ -23,63 +25,47 @@ PoolMode	mode = DIRECT;
 Shared	   *shared;
 
 static ProcessUtility_hook_type next_utility_hook;
-static ExecutorRun_hook_type next_executor_hook;
+static ExecutorStart_hook_type next_executor_hook;
+static ExecutorEnd_hook_type next_end_hook;
 static object_access_hook_type next_object_hook;
 static emit_log_hook_type next_log_hook;
 static Oid	last_created_function;
+static bool is_read_only;		/* the read port, which can lead to the primary */
 
 static void
 on_object(ObjectAccessType access, Oid class, Oid object, int column, void *argument)
 {
 	if (next_object_hook)
 		next_object_hook(access, class, object, column, argument);
-	if (access == OAT_FUNCTION_EXECUTE && is_pooled())
+	if (access == OAT_FUNCTION_EXECUTE)
 		functions_check_builtin(object);
 	else if (access == OAT_POST_CREATE && class == ProcedureRelationId)
 		last_created_function = object;
-	else
-		migrations_note_object(access, class, object, column, argument);
 }
 
-/* This hook slows down the search path's cache, so a direct connection gets it only with its first schema change. */
 static void
-watch_objects(void)
+before_statement(void)
 {
-	static bool is_installed;
-
-	if (is_installed)
-		return;
-	is_installed = true;
-	next_object_hook = object_access_hook;
-	object_access_hook = on_object;
+	wire_note_statement();
+	XactReadOnly |= is_read_only;
+	if (is_pooled())
+		sequences_before_statement();
 }
 
 static void
-before_execution(QueryDesc *query)
+on_query_start(QueryDesc *query, int flags)
 {
 	carrier_note_statement();
-	wire_note_statement();
-	if (!is_pooled())
-		return;
-	statements_before_execution(query->sourceText);
-	sequences_before_statement();
+	before_statement();
+	next_executor_hook(query, flags);
 }
 
-#if PG_VERSION_NUM >= 180000
 static void
-on_execution(QueryDesc *query, ScanDirection direction, uint64 count)
+on_query_end(QueryDesc *query)
 {
-	before_execution(query);
-	next_executor_hook(query, direction, count);
+	losses_note_query(query);
+	next_end_hook(query);
 }
-#else
-static void
-on_execution(QueryDesc *query, ScanDirection direction, uint64 count, bool once)
-{
-	before_execution(query);
-	next_executor_hook(query, direction, count, once);
-}
-#endif
 
 static void
 on_log(ErrorData *message)
@@ -87,7 +73,6 @@ on_log(ErrorData *message)
 	if (is_pooled() && message->elevel == ERROR)
 	{
 		unnamed_explain(message);
-		statements_explain(message);
 		sequences_explain(message);
 	}
 	drain_explain(message);
@@ -104,6 +89,9 @@ on_transaction(XactEvent event, void *unused)
 {
 	if (event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE)
 	{
+		/* Some writes ignore a read-only transaction, such as those of large objects before PostgreSQL 16. */
+		if (is_read_only && !proc_exit_inprogress && TransactionIdIsValid(GetTopTransactionIdIfAny()))
+			ereport(ERROR, errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION), errmsg("cannot commit a write on the read port"));
 		if (mode == DIRECT || proc_exit_inprogress)
 			return;
 		if (is_pooled() && event == XACT_EVENT_PRE_COMMIT)
@@ -111,7 +99,6 @@ on_transaction(XactEvent event, void *unused)
 		carrier_before_commit();
 		return;
 	}
-	migrations_after_transaction(event != XACT_EVENT_ABORT);
 	if (mode == DIRECT)
 		return;
 	carrier_after_transaction(event != XACT_EVENT_ABORT);
@@ -138,13 +125,27 @@ watch_connection(void)
 		return;
 	drain_start();
 	wire_start();
-	next_executor_hook = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun;
-	ExecutorRun_hook = on_execution;
+	next_executor_hook = ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;
+	ExecutorStart_hook = on_query_start;
 	next_log_hook = emit_log_hook;
 	emit_log_hook = on_log;
 }
 
-/* The value is the mode, followed by the parameters that a client may send at start-up. */
+/* An older module ignores the two options, because no parameter has their names. */
+static void
+take_word(const char *word)
+{
+	int			size;
+
+	if (strcmp(word, "option:shared_statements") == 0)
+		pooler_shares_statements = true;
+	else if (sscanf(word, "option:pool:%*d:%d", &size) == 1)	/* with PgBouncer's port */
+		limits_set_pool(word, size);
+	else
+		carrier_add_startup_parameter(word);
+}
+
+/* The value is the mode, followed by options and by the parameters that a client may send at start-up. */
 static void
 mark(char *value)
 {
@@ -160,25 +161,22 @@ mark(char *value)
 
 	/* A query ends when its client has left. Any value of the operator has a higher source, and stays. */
 	SetConfigOption("client_connection_check_interval", "1s", PGC_USERSET, PGC_S_DYNAMIC_DEFAULT);
-	carrier_start(value ? value : "");
+	while (value != NULL)
+		take_word(strsep(&value, " "));
+	carrier_start();
 	if (is_pooled())
 	{
 		pins_start();
 		functions_start();
-		caches_start();
 		statements_start();
-		watch_objects();
+		caches_start();
+		next_object_hook = object_access_hook;
+		object_access_hook = on_object;
+		next_end_hook = ExecutorEnd_hook ? ExecutorEnd_hook : standard_ExecutorEnd;
+		ExecutorEnd_hook = on_query_end;
 	}
 	watch_connection();
 	ExitOnAnyError = false;
-}
-
-static bool
-sets(Node *statement, const char *parameter)
-{
-	const char *name = IsA(statement, VariableSetStmt) ? ((VariableSetStmt *) statement)->name : NULL;
-
-	return name && strcmp(name, parameter) == 0;
 }
 
 /* Take a top-level statement that a pooler or the node addresses to this module. Return false for any other. */
@@ -191,6 +189,8 @@ take_order(PlannedStmt *plan, const char *text)
 		mark(ExtractSetVariableArgs((VariableSetStmt *) statement));
 	else if (sets(statement, DRAINABLE))
 		watch_connection();
+	else if (sets(statement, READ_ONLY))
+		is_read_only = true;
 	else if (sets(statement, DRAIN_BACKENDS))
 		drain_order_backends(ExtractSetVariableArgs((VariableSetStmt *) statement));
 	else if (sets(statement, DRAIN))
@@ -201,13 +201,12 @@ take_order(PlannedStmt *plan, const char *text)
 }
 
 static void
-before_pooled_utility(Node *statement, const char *text, bool is_from_client)
+before_pooled_utility(Node *statement)
 {
 	DiscardMode discarded = IsA(statement, DiscardStmt) ? ((DiscardStmt *) statement)->target : DISCARD_PLANS;
 
-	statements_before_execution(text);
-	sequences_before_statement();
-	pins_check_statement(statement, is_from_client);
+	losses_note_utility(statement);
+	pins_check_statement(statement);
 	if (IsA(statement, VariableSetStmt))
 		caches_note_setting(((VariableSetStmt *) statement)->name);
 	if (discarded == DISCARD_ALL)
@@ -221,26 +220,20 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityCo
 		   QueryEnvironment *environment, DestReceiver *receiver, QueryCompletion *completion)
 {
 	Node	   *statement = plan->utilityStmt;
-	bool		is_from_client = context == PROCESS_UTILITY_TOPLEVEL;
 
 	/* A CALL or DO that rolls back frees its own plan, so only other statements may be read after they have run. */
 	NodeTag		kind = nodeTag(statement);
 
-	if (is_from_client && take_order(plan, text))
+	if (context == PROCESS_UTILITY_TOPLEVEL && take_order(plan, text))
 		return;
-	wire_note_statement();
-	if (is_pooled() && statements_is_foreign_deallocate(statement))
-		return;
+	before_statement();
 	if (is_pooled())
-		before_pooled_utility(statement, text, is_from_client);
-	if (migrations_can_result_from(statement))
-		watch_objects();
-	migrations_note_statement(statement);
+		before_pooled_utility(statement);
 	next_utility_hook(plan, text, read_only, context, parameters, environment, receiver, completion);
 	if (!is_pooled())
 		return;
 	if (kind == T_VariableSetStmt)
-		settings_after_reset(&carrier_session()->carried, (VariableSetStmt *) statement);
+		settings_after_reset(&client_session->carried, (VariableSetStmt *) statement);
 	else if (kind == T_PrepareStmt)
 		pins_hold_during(FetchPreparedStatement(((PrepareStmt *) statement)->name, true)->plansource);
 	else if (kind == T_CreateFunctionStmt)

@@ -21,9 +21,9 @@ static const struct
 	[REASON_ADVISORY_LOCK] = {"a session-level advisory lock", " pg_advisory_xact_lock works here."},
 	[REASON_TEMPORARY_OBJECT] = {"a temporary object that outlives its transaction", " A table with ON COMMIT DROP works here."},
 	[REASON_HELD_CURSOR] = {"a cursor WITH HOLD", " A cursor within a transaction works here."},
-	[REASON_PREPARE] = {"the SQL command PREPARE", " A driver's own prepared statements work here."},
+	[REASON_PREPARE] = {"the SQL command PREPARE", ""},
 	[REASON_LOAD] = {"LOAD", ""},
-	[REASON_SETTING] = {"SET SESSION AUTHORIZATION", ""},	/* settings.c has the other messages */
+	[REASON_SETTING] = {"a setting with the rights of another role", " SET LOCAL works here."},
 };
 
 static Reason permanent;		/* for state whose end cannot be seen */
@@ -32,12 +32,18 @@ static bool may_listen = true;	/* a login trigger can have run LISTEN */
 static bool has_temporary_objects;
 static bool will_have_temporary_objects;
 
-/* Raise an error if the cluster refuses such state. */
+/* Call this before a client gets such state. Raise an error if the cluster refuses it, or if too many are pinned. */
 void
-pins_refuse(Reason reason)
+pins_admit(Reason reason)
 {
-	if (mode != REFUSING)
+	if (mode != REFUSING || reason == REASON_HIDDEN_STATE)
+	{
+		if (!limits_admit())
+			limits_refuse(reason);
+		if (reason == REASON_HIDDEN_STATE || reason == REASON_LOAD)
+			pins_hold(reason);
 		return;
+	}
 	status_count_refusal(reason);
 	ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 			errmsg("%s does not work on a pooled connection; it needs the session port", refusals[reason].subject),
@@ -70,35 +76,24 @@ pins_hold_during(CachedPlanSource *source)
 	own_statements++;
 }
 
-static bool
-is_seed(VariableSetStmt *statement)
-{
-	return statement->name != NULL && pg_strcasecmp(statement->name, "seed") == 0;
-}
-
 void
-pins_check_statement(Node *statement, bool is_from_client)
+pins_check_statement(Node *statement)
 {
 	if (IsA(statement, ListenStmt))
 	{
-		pins_refuse(REASON_LISTEN);
+		pins_admit(REASON_LISTEN);
 		may_listen = true;
 	}
 	else if (IsA(statement, PrepareStmt))
-		pins_refuse(REASON_PREPARE);
+		pins_admit(REASON_PREPARE);
 	else if (IsA(statement, LoadStmt))
-	{
-		pins_refuse(REASON_LOAD);
-		pins_hold(REASON_LOAD);
-	}
+		pins_admit(REASON_LOAD);
 	else if (IsA(statement, DeclareCursorStmt) && ((DeclareCursorStmt *) statement)->options & CURSOR_OPT_HOLD)
-		pins_refuse(REASON_HELD_CURSOR);
-	else if (IsA(statement, VariableSetStmt) && is_seed((VariableSetStmt *) statement))
-		pins_hold(REASON_HIDDEN_STATE); /* a rollback does not undo it */
+		pins_admit(REASON_HELD_CURSOR);
+	else if (sets(statement, "seed"))
+		pins_admit(REASON_HIDDEN_STATE);	/* a rollback does not undo it */
 	else if (IsA(statement, DoStmt))
 		functions_check_block((DoStmt *) statement);
-	else if (IsA(statement, DeallocateStmt) && ((DeallocateStmt *) statement)->name == NULL && !is_from_client)
-		pins_hold(REASON_HIDDEN_STATE); /* PgBouncer does not learn that the other clients' statements are gone */
 }
 
 static Oid
@@ -156,10 +151,10 @@ pins_before_commit(void)
 		CommandCounterIncrement();
 		will_have_temporary_objects = find_temporary_object();
 		if (will_have_temporary_objects && !has_temporary_objects)
-			pins_refuse(REASON_TEMPORARY_OBJECT);
+			pins_admit(REASON_TEMPORARY_OBJECT);
 	}
 	if (has_other_session_user())
-		pins_refuse(REASON_SETTING);
+		pins_admit(REASON_SETTING);
 }
 
 void
@@ -232,7 +227,7 @@ pins_reason(void)
 		return REASON_TEMPORARY_OBJECT;
 	if (own_statements > 0)
 		return REASON_PREPARE;
-	if (carrier_session()->kept.length > 0 || has_other_session_user())
+	if (client_session->kept.length > 0 || has_other_session_user())
 		return REASON_SETTING;
 	if (holds_cursors())
 		return REASON_HELD_CURSOR;

@@ -44,29 +44,16 @@ typedef struct EarlierValue
 } EarlierValue;
 
 static HTAB *values;
-static MemoryContext values_context;
 static HTAB *earlier_values;	/* exists together with `values` */
-static List *hidden;			/* copies of other clients' values with reserved numbers, in the same memory */
 static bool is_prepared;		/* since the last release, `values` has only the client's own */
 static bool has_set_value;
 static bool is_released = true;
-
-static Tally *
-tally(void)
-{
-	static Tally *own;
-
-	if (own == NULL)
-		own = status_tally(GetAuthenticatedUserId());
-	return own;
-}
 
 static void
 on_drop(void *unused)
 {
 	values = NULL;
 	earlier_values = NULL;
-	hidden = NIL;
 }
 
 /* A hash table has a memory context of its own, whose identifier is the table's name and lies directly behind it. */
@@ -83,7 +70,6 @@ find_values(void)
 		context = context->nextchild;
 	if (context == NULL)
 		return false;
-	values_context = context;
 	sizes.hcxt = context;
 	earlier_values = hash_create("earlier sequence values", 16, &sizes, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 	values = (HTAB *) (context->ident - (context->firstchild->ident - (char *) earlier_values));
@@ -159,7 +145,7 @@ make_last_used(SequenceValue *value)
 static void
 restore(bool with_last_used)
 {
-	State		state = carrier_session()->carried;
+	State		state = client_session->carried;
 	const char *last_used = with_last_used ? state_get(&state, SEQUENCE_VALUE, LAST_USED) : NULL;
 
 	foreach_entry(entry, &state)
@@ -180,44 +166,9 @@ restore(bool with_last_used)
 static void
 hide(SequenceValue *foreign)
 {
-	MemoryContext outer = MemoryContextSwitchTo(values_context);
-
-	if (foreign->last != foreign->reserved_until)
-		hidden = lappend(hidden, memcpy(palloc(sizeof(SequenceValue)), foreign, sizeof(SequenceValue)));
-	MemoryContextSwitchTo(outer);
 	foreign->is_valid = false;
 	foreign->reserved_until = foreign->last;
 	hash_search(earlier_values, &foreign->sequence, HASH_REMOVE, NULL);
-}
-
-/* Give the reserved numbers back, unless the sequence has been set, or has reserved others. */
-static void
-unhide(void)
-{
-	ListCell   *cell;
-
-	foreach(cell, hidden)
-	{
-		SequenceValue *copy = lfirst(cell);
-		SequenceValue *value = hash_search(values, &copy->sequence, HASH_FIND, NULL);
-
-		if (has_set_value || value->file != copy->file || value->last != value->reserved_until)
-			continue;
-		*value = *copy;
-		note_as_earlier(value);
-	}
-	list_free_deep(hidden);
-	hidden = NIL;
-}
-
-static uint32 *
-sequences_set(void)
-{
-	static Tally *database;
-
-	if (database == NULL)
-		database = status_tally(InvalidOid);
-	return &database->sequences_set;
 }
 
 /* A client's setval must also end the numbers that its next server connection has reserved. */
@@ -229,9 +180,9 @@ sequences_before_statement(void)
 	if (!is_released)
 		return;
 	is_released = false;
-	if (known == *sequences_set())
+	if (known == shared->sequences_set)
 		return;
-	known = *sequences_set();
+	known = shared->sequences_set;
 	ResetSequenceCaches();
 }
 
@@ -244,8 +195,8 @@ sequences_before_use(bool is_read)
 
 	sequences_before_statement();
 	has_set_value |= !is_read;
-	if (is_read && !tally()->reads_sequences)
-		tally()->reads_sequences = true;
+	if (is_read)
+		status_tally()->reads_sequences = true;
 	if (is_prepared)
 		return;
 	has_advanced = list_values(true) != NIL;
@@ -279,42 +230,36 @@ carry(List *advanced)
 static bool
 is_worth_carrying(void)
 {
-	if (mode != PINNING)
-		return false;
-	return tally()->reads_sequences ||
-		(tally()->sequence_reports < TRIAL_REPORTS && ++tally()->sequence_reports < TRIAL_REPORTS);
-}
+	Tally	   *role = status_tally();
 
-static bool
-has_reserved_numbers(List *some)
-{
-	ListCell   *cell;
-
-	foreach(cell, some)
-		if (((SequenceValue *) lfirst(cell))->last != ((SequenceValue *) lfirst(cell))->reserved_until)
-			return true;
-	return false;
+	return role->reads_sequences || (role->sequence_reports < TRIAL_REPORTS && ++role->sequence_reports < TRIAL_REPORTS);
 }
 
 void
 sequences_release(void)
 {
+	const State *state = &client_session->carried;
 	List	   *advanced = list_values(true);
-	bool		has_values = advanced != NIL || state_has_kind(&carrier_session()->carried, SEQUENCE_VALUE);
+	bool		has_values = advanced != NIL || state_settings_length(state) < state->length;
+	bool		has_reserved_numbers = false;
 	ListCell   *cell;
 
 	if (has_values && !(is_worth_carrying() && carry(advanced)))
 		carrier_remove_all(SEQUENCE_VALUE);
 	foreach(cell, advanced)
 		note_as_earlier(lfirst(cell));
-	unhide();
-	if (values != NULL && !has_reserved_numbers(list_values(false)))
-		ResetSequenceCaches();
 	foreach(cell, list_values(false))
-		if (((SequenceValue *) lfirst(cell))->last == ((SequenceValue *) lfirst(cell))->reserved_until)
-			hide(lfirst(cell));
+	{
+		SequenceValue *value = lfirst(cell);
+
+		if (value->last == value->reserved_until)
+			hide(value);
+		has_reserved_numbers |= value->is_valid;
+	}
+	if (values != NULL && !has_reserved_numbers)
+		ResetSequenceCaches();
 	if (has_set_value)
-		__atomic_add_fetch(sequences_set(), 1, __ATOMIC_SEQ_CST);
+		__atomic_add_fetch(&shared->sequences_set, 1, __ATOMIC_SEQ_CST);
 	is_released = true;
 	is_prepared = false;
 	has_set_value = false;
@@ -330,8 +275,4 @@ sequences_explain(ErrorData *error)
 		return;
 	status_count_refusal(REASON_CURRVAL);
 	error->hint = pstrdup("A pooled connection can lose the value at the end of a transaction. RETURNING works here. " SESSION_PORT_HINT);
-	if (mode != REFUSING)
-		return;
-	error->sqlerrcode = ERRCODE_FEATURE_NOT_SUPPORTED;
-	error->message = pstrdup("currval or lastval outside the transaction of nextval does not work on a pooled connection; it needs the session port");
 }

@@ -10,7 +10,7 @@
 
 #include "access/htup.h"
 #include "access/xact.h"
-#include "catalog/objectaccess.h"
+#include "executor/execdesc.h"
 #include "miscadmin.h"
 #include "nodes/parsenodes.h"
 #include "nodes/plannodes.h"
@@ -23,7 +23,6 @@
 #define SESSION_PORT_HINT "Use the session port of the router, or a direct connection."
 #define MOST_BACKENDS (1 << 18) /* PostgreSQL's own limit */
 #define MOST_TALLIES 4096
-#define SHAPE_SLOTS 65536
 
 typedef enum PoolMode
 {
@@ -46,7 +45,8 @@ typedef enum Reason
 	REASON_SETTING,
 	REASON_HIDDEN_STATE,
 	REASON_UNNAMED_STATEMENT,
-	REASON_CURRVAL,				/* never pins */
+	REASON_CURRVAL,				/* these two never pin */
+	REASON_POOL_FULL,
 	REASONS
 } Reason;
 
@@ -56,95 +56,29 @@ typedef struct Holder
 	int			pid;
 	Reason		reason;			/* NO_REASON on the session port */
 	int			drained_pid;	/* the node has asked to drain this backend alone */
+	int			counted_pid;	/* it counts against the limits, from before its first pin; see limits.c */
+	uint32		pool;
+	TimestampTz counted_at;
 } Holder;
 
-/* The counts for one role in one database. Those of the database itself have no role. */
+/* The counts for one role in one database. */
 typedef struct Tally
 {
 	uint64		key;			/* 0: unused, as all later ones are */
 	uint32		refused[REASONS];
-	uint32		migrations;
-	uint32		sequences_set;
 	uint32		sequence_reports;
 	bool		reads_sequences;
 } Tally;
 
-typedef struct ShapeSlot
-{
-	uint64		key_and_identity;
-	uint32		key;			/* claims the slot; 0: it is empty */
-	uint32		layout;
-	uint32		search_path;	/* of the last use; 0 with a temporary table */
-	uint64		written_at;		/* the definition of the last use */
-	uint32		changes;		/* those that no migration has caused */
-	TimestampTz changes_expire;
-
-	/* These never decrease. */
-	uint64		defined_at;		/* when the statement got the slot */
-	uint64		evicted_at;		/* when it took the slot from another, so its own history may be lost */
-	uint64		latest_stamp;	/* of the clients that have used a shape */
-	uint64		latest_number;	/* of the stamps of the clients that were sent a shape */
-	uint64		retyped_number; /* the same, when a migration last made a change that they could misread */
-	uint64		changed_at;
-	uint64		retyped_at;		/* the last change that a client could misread */
-} ShapeSlot;
-
-/* All processes of the server map this. It outlives a crash of one of them, so it has no locks. */
+/* All processes of the server map this. It has no locks. */
 typedef struct Shared
 {
-	uint32		schema_changes;
 	int64		drain_until_ms;
 	uint32		server;			/* differs between members, and between starts */
-	uint64		stamp_since;	/* for the next client that learns a shape; 0: take a new one */
-	uint64		stamp_number;
-	uint64		stamp_lsn;
-	uint64		stamp_timeline;
+	uint32		sequences_set;
 	Tally		tallies[MOST_TALLIES];
-	ShapeSlot	shapes[SHAPE_SLOTS];
 	Holder		holders[MOST_BACKENDS];
 } Shared;
-
-typedef struct WalPoint
-{
-	uint64		lsn;
-	uint32		timeline;
-	uint32		system;			/* a major upgrade changes it, and begins the timelines again */
-} WalPoint;
-
-/* When and where a client has learned the types of prepared statements. See descriptions.c. */
-typedef struct Stamp
-{
-	uint64		since;			/* the oldest open transaction before it learned any; 0: it knows none */
-	uint64		number;			/* the server raises it with each migration */
-	WalPoint	taken_at;		/* after the end of all older transactions */
-	uint32		server;			/* 0: several */
-	uint32		search_path;	/* 0: several */
-	int			includes_parameters;
-} Stamp;
-
-/* The types of a statement's parameters, or its result columns. */
-typedef struct Shape
-{
-	uint32		identity;
-	uint32		layout;			/* for parameters, all integers count as one type here */
-	List	   *prefixes;		/* for a result, the identities of its first columns */
-} Shape;
-
-typedef struct Definition
-{
-	uint64		written_at;
-	bool		is_temporary;
-} Definition;
-
-/* How a shape relates to the one that a client may know. */
-typedef enum Knowledge
-{
-	SHAPE_SAME,
-	SHAPE_EXTENDED,				/* added columns, or integer parameters of other sizes: nothing can be misread */
-	SHAPE_RETYPED,
-	SHAPE_UNKNOWN,
-	SHAPE_AMBIGUOUS				/* the client may use both shapes, and could misread one */
-} Knowledge;
 
 /* The settings that cannot be carried have their names in `kept`. */
 typedef struct Session
@@ -157,18 +91,18 @@ extern PoolMode mode;
 extern Shared *shared;
 
 /* caches.c */
-extern uint64 cache_drops;
 extern void caches_start(void);
 extern void caches_outdate(void);
 extern void caches_note_setting(const char *name);
-extern void caches_note_set_clause(HeapTuple function);
+extern void caches_note_set_config(void);
+extern void caches_note_function(HeapTuple function, bool is_called);
 extern void caches_note_new_function(Oid function);
 extern void caches_release(void);
 
 /* carrier.c */
-extern Stamp client_stamp;
-extern bool carrier_stamp_is_ahead(void);
-extern void carrier_start(const char *startup_parameters);
+extern const Session *const client_session;
+extern void carrier_add_startup_parameter(const char *name);
+extern void carrier_start(void);
 extern bool carrier_receive(PlannedStmt *plan, const char *text);
 extern void carrier_note_statement(void);
 extern void carrier_before_commit(void);
@@ -176,25 +110,8 @@ extern void carrier_after_transaction(bool committed);
 extern bool carrier_answers_pooler(void);
 extern void carrier_report(bool pins);
 extern void carrier_mask(const char *text);
-extern const Session *carrier_session(void);
 extern bool carrier_put(char kind, const char *name, const char *value);
 extern void carrier_remove_all(char kind);
-
-/* definitions.c */
-extern Definition definition_of(List *queries);
-extern Oid	wire_type(Oid type);
-extern Shape parameter_shape(const Oid *types, int count);
-extern Shape result_shape(TupleDesc result);
-extern uint64 next_transaction(void);
-extern uint64 full_transaction_id(TransactionId past);
-extern bool names_current_time(const char *text);
-
-/* descriptions.c */
-extern void descriptions_record(uint64 key, Shape shape, Definition definition, bool is_kept);
-extern Knowledge descriptions_check(uint64 key, Shape shape, Definition definition);
-extern bool descriptions_have_changed(uint64 key, Shape shape, Definition definition);
-extern bool descriptions_can_learn(void);
-extern void descriptions_renew_stamp(void);
 
 /* drain.c */
 extern void drain_start(void);
@@ -210,27 +127,26 @@ extern void functions_start(void);
 extern void functions_check_builtin(Oid function);
 extern void functions_check_block(DoStmt *block);
 
-/* history.c */
-extern uint32 hash_of_name(const char *name);
-extern uint64 history_original_time(Oid schema, const char *name, int column, uint64 written_at);
-extern void history_note_migration(void);
-extern WalPoint history_present(void);
-extern WalPoint history_flush(void);
-extern bool history_includes(Stamp stamp);
-extern bool history_may_reach(Stamp stamp);
+/* limits.c */
+extern void limits_set_pool(const char *name, int size);
+extern bool limits_enter(void);
+extern bool limits_admit(void);
+extern void limits_refuse(Reason reason);
 
-/* migrations.c */
-extern bool migrations_can_result_from(Node *statement);
-extern void migrations_note_statement(Node *statement);
-extern void migrations_note_object(ObjectAccessType access, Oid class, Oid object, int column, void *argument);
-extern void migrations_after_transaction(bool committed);
+/* losses.c */
+extern void losses_receive(const char *piece);
+extern const char *losses_marks(void);
+extern void losses_check(void);
+extern void losses_note_query(QueryDesc *query);
+extern void losses_note_utility(Node *statement);
+extern bool losses_before_commit(void);
 
 /* pins.c */
 extern void pins_start(void);
-extern void pins_refuse(Reason reason);
+extern void pins_admit(Reason reason);
 extern void pins_hold(Reason reason);
 extern void pins_hold_during(CachedPlanSource *source);
-extern void pins_check_statement(Node *statement, bool is_from_client);
+extern void pins_check_statement(Node *statement);
 extern void pins_before_commit(void);
 extern void pins_after_transaction(bool committed);
 extern Reason pins_reason(void);
@@ -255,31 +171,24 @@ extern void settings_after_reset(const State *state, VariableSetStmt *statement)
 extern void settings_warn(void);
 
 /* statements.c */
+extern bool pooler_shares_statements;
 extern void statements_start(void);
+extern void statements_drop_plans(void);
 extern void statements_after_parse(void);
-extern void statements_describe(char *parameter_description);
-extern void statements_after_bind(void);
-extern void statements_describe_portal(void);
-extern void statements_release(void);
-extern void statements_before_execution(const char *text);
-extern bool statements_is_foreign_deallocate(Node *statement);
-extern void statements_explain(ErrorData *error);
-
-/* status.c */
-extern const char *reason_name(Reason reason);
-extern Tally *status_tally(Oid role);
-extern void status_count_refusal(Reason reason);
-extern void status_hold(Reason reason);
-extern void status_release(void);
-extern int	status_holder_pid(int number);
-extern void status_define(bool for_node);
-
-/* unnamed.c */
-extern void unnamed_after_parse(CachedPlanSource *source);
 extern void unnamed_after_error(void);
 extern bool unnamed_awaits_bind(void);
 extern void unnamed_release(void);
 extern void unnamed_explain(ErrorData *error);
+
+/* status.c */
+extern const char *const reason_names[REASONS];
+extern Tally *status_tally(void);
+extern void status_count_refusal(Reason reason);
+extern Holder *status_own_holder(void);
+extern void status_hold(Reason reason);
+extern void status_release(void);
+extern int	status_holder_pid(int number);
+extern void status_define(bool for_node);
 
 /* wire.c */
 extern void wire_start(void);
@@ -290,6 +199,14 @@ static inline bool
 is_pooled(void)
 {
 	return mode == PINNING || mode == REFUSING;
+}
+
+static inline bool
+sets(Node *statement, const char *parameter)
+{
+	const char *name = IsA(statement, VariableSetStmt) ? ((VariableSetStmt *) statement)->name : NULL;
+
+	return name && pg_strcasecmp(name, parameter) == 0;
 }
 
 static inline bool

@@ -107,7 +107,7 @@ settings_changed(void)
 	/* PostgreSQL's list of changed settings is private. The one that is changed last is its first element. */
 	struct config_generic *first = find_option(STATUS_PARAMETER, false, false, ERROR);
 
-	set_config_option(STATUS_PARAMETER, "", PGC_INTERNAL, PGC_S_SESSION, GUC_ACTION_LOCAL, true, ERROR, false);
+	set_config_option(STATUS_PARAMETER, "0", PGC_INTERNAL, PGC_S_SESSION, GUC_ACTION_LOCAL, true, ERROR, false);
 	for (slist_node *node = first->stack_link.next; node; node = node->next)
 		changed = add_if_changed(changed, slist_container(struct config_generic, stack_link, node));
 #else
@@ -301,42 +301,27 @@ settings_warn(void)
 	dropped_name[0] = '\0';
 }
 
+/* Return whether a new session may change a privileged setting. A role or a database can have a default for "role". */
 static bool
-may_set(struct config_generic *setting, Oid role)
-{
-	if (setting->context == PGC_USERSET || superuser_arg(role))
-		return true;
-#if PG_VERSION_NUM >= 150000
-	return pg_parameter_aclcheck(setting->name, role, ACL_SET) == ACLCHECK_OK;
-#else
-	return false;
-#endif
-}
-
-/* A role or a database can have a default for "role". */
-static Oid
-initial_role(void)
+may_set_at_login(struct config_generic *setting)
 {
 	const char *name = GetConfigOptionResetString("role");
 	Oid			role = name ? get_role_oid(name, true) : InvalidOid;
 
-	return OidIsValid(role) ? role : GetAuthenticatedUserId();
-}
-
-static void
-refuse_privileged(const char *name)
-{
-	status_count_refusal(REASON_SETTING);
-	ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-			errmsg("a pooled connection cannot keep \"%s\", which was set with the rights of another role", name),
-			errhint("Set it for one transaction with SET LOCAL. " SESSION_PORT_HINT));
+	if (!OidIsValid(role))
+		role = GetAuthenticatedUserId();
+#if PG_VERSION_NUM >= 150000
+	return pg_parameter_aclcheck(setting->name, role, ACL_SET) == ACLCHECK_OK;
+#else
+	return superuser_arg(role);
+#endif
 }
 
 /* Carry the value if each server connection can restore it. Otherwise keep the client on this one. */
 static void
 keep(Session *session, struct config_generic *setting, const char *name, const char *value, bool may_refuse)
 {
-	bool		is_allowed = setting->context == PGC_USERSET || may_set(setting, initial_role());
+	bool		is_allowed = setting->context == PGC_USERSET || may_set_at_login(setting);
 	bool		is_fixed_by_use = strcmp(name, "temp_buffers") == 0;
 	size_t		settings_size = state_settings_length(&session->carried) + strlen(name) + strlen(value) + 3;
 
@@ -347,10 +332,10 @@ keep(Session *session, struct config_generic *setting, const char *name, const c
 		reset(name);			/* a SECURITY DEFINER function has set it back */
 		return;
 	}
-	if (may_refuse && !is_allowed && !may_set(setting, GetUserId()))
-		refuse_privileged(name);
-	if (may_refuse && settings_size > STATE_BYTES)
+	if (may_refuse && settings_size > STATE_BYTES && mode == REFUSING)
 		refuse_too_large(name);
+	if (may_refuse && (mode != REFUSING || !is_fixed_by_use))
+		pins_admit(REASON_SETTING);
 	if (!state_put(&session->kept, SESSION, name, ""))
 		pins_hold(REASON_SETTING);
 }

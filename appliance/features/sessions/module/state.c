@@ -40,15 +40,6 @@ state_get(const State *state, char kind, const char *name)
 	return NULL;
 }
 
-bool
-state_has_kind(const State *state, char kind)
-{
-	foreach_entry(entry, state)
-		if (entry.kind == kind)
-			return true;
-	return false;
-}
-
 /* The settings precede the other entries. */
 int
 state_settings_length(const State *state)
@@ -159,8 +150,7 @@ is_well_formed(const State *state)
 
 	foreach_entry(entry, state)
 	{
-		bool		has_known_kind = entry.kind == STARTUP || entry.kind == SESSION || entry.kind == KNOWN_SHAPE ||
-			entry.kind == SEQUENCE_VALUE;
+		bool		has_known_kind = entry.kind == STARTUP || entry.kind == SESSION || entry.kind == SEQUENCE_VALUE;
 
 		if (!has_known_kind || entry.name[0] == '\0' || compare(&entry, last.kind, last.name) <= 0)
 			return false;

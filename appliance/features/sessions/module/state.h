@@ -16,7 +16,6 @@
 
 #define STARTUP 'c'				/* the client sent the value when it connected, and RESET returns to it */
 #define SESSION 's'
-#define KNOWN_SHAPE 't'			/* see descriptions.c */
 #define SEQUENCE_VALUE 'v'		/* see sequences.c */
 
 /* Entries of the form: kind, name, NUL, value, NUL. They are sorted, so equal settings have equal pieces. */
@@ -41,7 +40,6 @@ typedef char Piece[PIECE_CHARS + 1];
 
 extern bool state_next(const State *state, Entry *entry);
 extern const char *state_get(const State *state, char kind, const char *name);
-extern bool state_has_kind(const State *state, char kind);
 extern int	state_settings_length(const State *state);
 extern bool state_put(State *state, char kind, const char *name, const char *value);
 extern int	state_encode(const State *state, Piece *pieces);

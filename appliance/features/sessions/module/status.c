@@ -2,13 +2,13 @@
 #include "sessions.h"
 
 #include "lib/stringinfo.h"
-#include "storage/ipc.h"
 #include "storage/proc.h"
 
 /* Raise this and SESSIONS_REVISION in postgres/config/modules.py for a fix that must reach running servers. */
-#define REVISION "3"
+#define REVISION "4"
+#define separator(rows) ((rows)->len > 0 ? ", " : "")
 
-static const char *const reason_names[REASONS] = {
+const char *const reason_names[REASONS] = {
 	[REASON_LISTEN] = "listen",
 	[REASON_ADVISORY_LOCK] = "advisory_lock",
 	[REASON_TEMPORARY_OBJECT] = "temporary_object",
@@ -19,22 +19,15 @@ static const char *const reason_names[REASONS] = {
 	[REASON_HIDDEN_STATE] = "hidden_state",
 	[REASON_UNNAMED_STATEMENT] = "unnamed_statement",
 	[REASON_CURRVAL] = "currval",
+	[REASON_POOL_FULL] = "pool_full",
 };
 
-static Holder *own_holder;
-
-const char *
-reason_name(Reason reason)
-{
-	return reason_names[reason];
-}
-
-/* Return the counts of a role in this database. Beyond the table's end, they are this backend's own. */
+/* Return the counts of this role in this database. Beyond the table's end, they are this backend's own. */
 Tally *
-status_tally(Oid role)
+status_tally(void)
 {
 	static Tally unlisted;
-	uint64		key = (uint64) MyDatabaseId << 32 | role;
+	uint64		key = (uint64) MyDatabaseId << 32 | GetAuthenticatedUserId();
 
 	for (int i = 0; i < MOST_TALLIES; i++)
 	{
@@ -51,36 +44,37 @@ status_tally(Oid role)
 void
 status_count_refusal(Reason reason)
 {
-	__atomic_add_fetch(&status_tally(GetAuthenticatedUserId())->refused[reason], 1, __ATOMIC_RELAXED);
+	__atomic_add_fetch(&status_tally()->refused[reason], 1, __ATOMIC_RELAXED);
 }
 
-static void
-on_exit_of_backend(int code, Datum unused)
+Holder *
+status_own_holder(void)
 {
-	status_release();
+	return &shared->holders[MyProc - ProcGlobal->allProcs];
 }
 
 /* Publish that a client keeps this backend. */
 void
 status_hold(Reason reason)
 {
-	if (own_holder == NULL)
+	Holder	   *own = status_own_holder();
+
+	if (reason != REASON_UNNAMED_STATEMENT) /* the Bind follows at once */
+		limits_enter();
+	if (own->pid != MyProcPid || own->reason != reason) /* other backends share the cache line */
 	{
-		own_holder = &shared->holders[MyProc - ProcGlobal->allProcs];
-		before_shmem_exit(on_exit_of_backend, 0);
-	}
-	if (own_holder->pid != MyProcPid || own_holder->reason != reason)	/* other backends share the cache line */
-	{
-		own_holder->reason = reason;
-		own_holder->pid = MyProcPid;
+		own->reason = reason;
+		own->pid = MyProcPid;
 	}
 }
 
 void
 status_release(void)
 {
-	if (own_holder != NULL && own_holder->pid != 0)
-		own_holder->pid = 0;
+	Holder	   *own = status_own_holder();
+
+	if (own->pid != 0 || own->counted_pid != 0)
+		own->pid = own->counted_pid = 0;
 }
 
 /* Return the pid of the backend with this number if a client keeps it, and otherwise 0. */
@@ -92,18 +86,11 @@ status_holder_pid(int number)
 	return pid != 0 && pid == ProcGlobal->allProcs[number].pid ? pid : 0;
 }
 
-static void
-begin_row(StringInfo rows)
-{
-	appendStringInfoString(rows, rows->len > 0 ? ", [" : "[");
-}
-
 static const char *
 show_clients(void)
 {
 	StringInfo	pinned = makeStringInfo();
 	StringInfo	refused = makeStringInfo();
-	StringInfo	migrations = makeStringInfo();
 	int			sessions = 0;
 
 	for (int i = 0; i < MaxBackends; i++)
@@ -115,50 +102,33 @@ show_clients(void)
 		if (pid != 0 && reason == NO_REASON)
 			sessions++;
 		else if (pid != 0)
-		{
-			begin_row(pinned);
-			appendStringInfo(pinned, "%d, %u, %u, \"%s\"]", pid, process->databaseId, process->roleId, reason_name(reason));
-		}
+			appendStringInfo(pinned, "%s[%d, %u, %u, \"%s\"]", separator(pinned), pid, process->databaseId, process->roleId,
+							 reason_names[reason]);
 	}
 	for (int i = 0; i < MOST_TALLIES && shared->tallies[i].key != 0; i++)
 	{
 		Tally	   *tally = &shared->tallies[i];
 		Oid			database = tally->key >> 32;
 
-		if (tally->migrations > 0)
-		{
-			begin_row(migrations);
-			appendStringInfo(migrations, "%u, %u]", database, tally->migrations);
-		}
 		for (Reason reason = NO_REASON + 1; reason < REASONS; reason++)
-		{
-			if (tally->refused[reason] == 0)
-				continue;
-			begin_row(refused);
-			appendStringInfo(refused, "%u, %u, \"%s\", %u]", database, (Oid) tally->key, reason_name(reason), tally->refused[reason]);
-		}
+			if (tally->refused[reason] > 0)
+				appendStringInfo(refused, "%s[%u, %u, \"%s\", %u]", separator(refused), database, (Oid) tally->key,
+								 reason_names[reason], tally->refused[reason]);
 	}
-	return psprintf("{\"sessions\": %d, \"pinned\": [%s], \"refused\": [%s], \"migrations\": [%s]}",
-					sessions, pinned->data, refused->data, migrations->data);
-}
-
-static const char *
-show_schema_changes(void)
-{
-	return psprintf("%u", shared->schema_changes);
+	return psprintf("{\"sessions\": %d, \"pinned\": [%s], \"refused\": [%s]}", sessions, pinned->data, refused->data);
 }
 
 void
 status_define(bool for_node)
 {
-	static char *schema_changes;
+	static char *loaded;
 	static char *revision;
 	static char *clients;
 
-	if (schema_changes != NULL)
+	if (loaded != NULL)
 		return;
-	DefineCustomStringVariable(STATUS_PARAMETER, "Shows the number of schema changes since the server started.", NULL,
-							   &schema_changes, "", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL, show_schema_changes);
+	DefineCustomStringVariable(STATUS_PARAMETER, "Shows a number if the session module is loaded.", NULL,
+							   &loaded, "0", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
 
 	/* The node finds the revision of an installed file by this description. */
 	DefineCustomStringVariable(STATUS_PARAMETER "_revision", "Shows that this is session module revision " REVISION ".",

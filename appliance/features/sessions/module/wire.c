@@ -10,6 +10,7 @@
 #include "libpq/pqformat.h"
 
 #define PIN_PARAMETER "appliance.pinned"
+#define READY_IDLE "I"
 #define PGJDBC "PostgreSQL JDBC Driver"	/* its default application_name */
 
 /*
@@ -27,6 +28,7 @@ static const PQcommMethods *socket_methods;
 static PQcommMethods watching_methods;
 static size_t unflushed_bytes;
 static Reason pinned_for;
+static bool has_listened;		/* since it was pinned */
 static bool has_client;			/* a session's connect_query has been answered */
 
 static int
@@ -68,26 +70,20 @@ wire_send_parameter(const char *name, const char *value)
 	put_parameter(name, value);
 }
 
-static int
-put_idle(void)
-{
-	return put('Z', "I", 1);
-}
-
 /* Remove all that the next client must not find. */
 static int
 release(void)
 {
 	unnamed_release();
-	statements_release();
 	sequences_release();
 	caches_release();
 	drain_note_shared();
 	if (pinned_for != NO_REASON)
 		wire_send_parameter(PIN_PARAMETER, "");
 	pinned_for = NO_REASON;
+	has_listened = false;
 	carrier_report(false);
-	return put_idle();
+	return put('Z', READY_IDLE, 1);
 }
 
 static int
@@ -96,17 +92,18 @@ pin(Reason reason)
 	int			result;
 
 	pinned_for = reason;
+	has_listened |= reason == REASON_LISTEN;
 	carrier_report(true);
 	begin_segment_if_full();
-	result = put_idle();
+	result = put('Z', READY_IDLE, 1);
 
-	/* PgJDBC's getNotifications() rejects a ParameterStatus. Other clients are spared the notice, which psql prints. */
+	/* PgJDBC's getNotifications() rejects a ParameterStatus. But it keeps each notice as a warning, and psql prints it. */
 	if (reason == REASON_LISTEN)
 		put('N', listen_notice, sizeof(listen_notice));
-	else if (strcmp(application_name, PGJDBC) == 0)
+	else if (strcmp(application_name, PGJDBC) == 0 && (has_listened || reason != REASON_PREPARE))
 		put('N', pin_notice, sizeof(pin_notice));
 	else
-		put_parameter(PIN_PARAMETER, reason_name(reason));
+		put_parameter(PIN_PARAMETER, reason_names[reason]);
 	drain_note_held(reason, reason == REASON_UNNAMED_STATEMENT);
 	return result;
 }
@@ -118,6 +115,7 @@ become_idle_in_pool(void)
 
 	if (carrier_answers_pooler())	/* PgBouncer would wait for another ReadyForQuery */
 		return release();
+	losses_check();
 	settings_warn();
 	reason = pins_reason();
 	return reason == NO_REASON ? release() : pin(reason);
@@ -133,7 +131,7 @@ become_idle_in_session(void)
 		mode = DIRECT;
 	else if (mode == DEDICATED)
 		carrier_report(false);
-	result = put_idle();
+	result = put('Z', READY_IDLE, 1);
 	if (has_client)
 		drain_note_held(NO_REASON, is_handover);
 	has_client = true;
@@ -144,6 +142,7 @@ become_idle_in_session(void)
 void
 wire_note_statement(void)
 {
+	losses_check();
 	drain_note_statement();
 	if (has_client)
 		status_hold(NO_REASON);
@@ -154,28 +153,10 @@ on_message(char type, const char *body, size_t length)
 {
 	if (type == 'Z' && body[0] == 'I')
 		return is_pooled() ? become_idle_in_pool() : become_idle_in_session();
-	if (!is_pooled())
-		return put(type, body, length);
-	switch (type)
-	{
-		case '1':				/* ParseComplete */
-			HOLD_CANCEL_INTERRUPTS();	/* after an error, PgBouncer would not know that the statement exists */
-			statements_after_parse();
-			RESUME_CANCEL_INTERRUPTS();
-			break;
-		case '2':				/* BindComplete */
-			statements_after_bind();
-			break;
-		case 't':				/* ParameterDescription */
-			statements_describe(unconstify(char *, body));
-			break;
-		case 'T':				/* RowDescription */
-			statements_describe_portal();
-			break;
-		case 'E':				/* ErrorResponse */
-			unnamed_after_error();
-			break;
-	}
+	if (is_pooled() && type == '1') /* ParseComplete */
+		statements_after_parse();
+	if (is_pooled() && type == 'E') /* ErrorResponse */
+		unnamed_after_error();
 	return put(type, body, length);
 }
 

@@ -4,7 +4,7 @@ import shutil
 from functools import partial
 
 from appliance.cluster.upgrade.values import Built, Bundle
-from appliance.features.upgrade.jobs import bundle, definition_times
+from appliance.features.upgrade.jobs import bundle
 from appliance.features.upgrade.jobs.carry import verify_stopped
 from appliance.features.upgrade.jobs.pg_upgrade import LOCK_SLOTS_FILE, OWNER_FILE, pg_upgrade
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
@@ -28,7 +28,6 @@ def convert(spec: UpgradeSpec, progress: Progress) -> Built:
     for mark in work.data_dir.glob("pg_replslot/*/*.json"):  # they identify the logical slots (R21)
         if (target := work.new / mark.relative_to(work.data_dir)).parent.is_dir():
             shutil.copy(mark, target)
-    definition_times.install(work.data_dir, work.new, control.next_xid, progress.note)
     write_incarnation(work.new, spec.incarnation)
     progress.phase("packing the catalogs")
     in_parallel((partial(bundle.pack, work.data_dir, work.new, work.bundle), partial(flush, spec.new, work.new)), 2)

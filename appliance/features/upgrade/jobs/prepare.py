@@ -4,7 +4,6 @@ import json
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from appliance.features.upgrade.jobs import definition_times
 from appliance.features.upgrade.jobs.pg_upgrade import LOCK_SLOTS_FILE, OWNER_FILE
 from appliance.features.upgrade.jobs.server import Server, needed_slots, own_server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
@@ -37,7 +36,6 @@ def prepare(spec: UpgradeSpec, progress: Progress) -> None:
         (work.root / OWNER_FILE).write_text(server.owner())
         (work.root / LOCK_SLOTS_FILE).write_text(str(needed_slots(server)))
         flush(spec.new, work.new)
-        definition_times.record(server, spec.data_dir, progress.note)
 
 
 def create_like(

@@ -1,6 +1,7 @@
 """What the session module refuses, and how it fails."""
 
 import time
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -17,7 +18,6 @@ def value(client, statement, **options):
 def test_state_that_cannot_move_is_refused_at_once_and_the_client_goes_on(rig):
     rig.administer("CREATE SEQUENCE counter; GRANT ALL ON counter TO app")
     client = rig.client()
-    client.execute("SELECT nextval('counter')")
     for statement in (
         "LISTEN news",
         "DO 'BEGIN PERFORM pg_advisory_lock(7); END'",
@@ -26,7 +26,6 @@ def test_state_that_cannot_move_is_refused_at_once_and_the_client_goes_on(rig):
         "CREATE FUNCTION pg_temp.kept() RETURNS int LANGUAGE sql AS 'SELECT 1'",
         "DECLARE kept CURSOR WITH HOLD FOR SELECT 1",
         "PREPARE kept AS SELECT 1",
-        "SELECT lastval()",
     ):
         with pytest.raises(errors.FeatureNotSupported, match="session port"):
             client.execute(statement)
@@ -158,30 +157,6 @@ def test_start_up_parameters_hold_on_both_ports_and_reset_returns_to_them(rig):
         rig.follow(connections=8)
 
 
-def test_a_prepared_statement_follows_a_migration_and_each_clients_schema(rig):
-    rig.administer(
-        "CREATE SCHEMA a AUTHORIZATION app; CREATE SCHEMA b AUTHORIZATION app; SET ROLE app;"
-        " CREATE TABLE a.items AS SELECT 1 AS id; CREATE TABLE b.items AS SELECT 1 AS id, 'b' AS note"
-    )
-    rig.follow(connections=1)
-
-    def rows(schema):
-        with psycopg.connect(rig.dsn(), options=f"-c search_path={schema}") as client:
-            return client.execute("SELECT * FROM items WHERE id = %s", ["1"], prepare=True).fetchall()
-
-    assert [rows("a"), rows("b"), rows("a")] == [[(1,)], [(1, "b")], [(1,)]]
-    client = rig.client()
-    client.execute("CREATE TABLE a.unused (id int); CREATE INDEX ON a.unused (id); DROP TABLE a.unused")
-    client.execute("VACUUM FULL a.items")
-    assert rig.server.seen().session_module == "1"
-    rig.administer("ALTER TABLE a.items ADD note text")
-    assert (rows("a"), rig.server.seen().session_module) == ([(1, None)], "1")
-    rig.administer("ALTER TABLE a.items ALTER id TYPE text")
-    assert rig.server.seen().session_module == "2"
-    rig.follow(migrations={"postgres": 2})
-    assert rows("a") == [("1", None)]
-
-
 def test_a_reconnect_spares_the_clients_of_an_earlier_password(rig):
     old = rig.client()
     backend = value(old, "SELECT pg_backend_pid()")
@@ -189,11 +164,52 @@ def test_a_reconnect_spares_the_clients_of_an_earlier_password(rig):
     rig.follow(verifiers=rig.verifiers())
     rig.reconnect()
     assert value(old, "SELECT pg_backend_pid()") == backend
-    assert "earlier password" in rig.endpoint().warning
     new = rig.client(password="new")
     gone = f"SELECT FROM pg_stat_activity WHERE pid = {backend}"
     wait_until(lambda: not rig.server.sql(gone), 20, "the postponed reconnect follows")
     assert [value(each, "SHOW work_mem") for each in (old, new)] == ["9MB", "9MB"]
+
+
+def test_a_client_of_an_earlier_password_is_disconnected_if_no_server_connection_can_open(rig):
+    old, later = rig.client(), rig.client()
+    rig.administer("ALTER ROLE app PASSWORD 'new'")
+    rig.follow(verifiers=rig.verifiers())
+    rig.restart()
+    with pytest.raises(psycopg.OperationalError):
+        old.execute("SELECT 1")
+    assert not rig.endpoint().is_blocked
+    assert [value(each, "SELECT 1") for each in (rig.client(password="new"), later)] == [1, 1]
+
+
+@pytest.mark.parametrize("own", ["", "logfile = ../own.log", "logfile ="])
+def test_a_port_whose_logins_keep_failing_is_blocked_wherever_its_log_is(rig, own):
+    def is_blocked():
+        with pytest.raises(psycopg.OperationalError):
+            rig.client()
+        return rig.endpoint().is_blocked
+
+    Path(rig.options.directory, "local.ini").write_text(own)
+    rig.administer("ALTER ROLE app CONNECTION LIMIT 0")
+    wait_until(is_blocked, 30, "it is reported")
+    assert "too many connections" in rig.endpoint().refusal
+
+
+def test_the_read_port_refuses_writes_on_the_primary(rig):
+    rig.administer("CREATE TABLE notes (id serial); ALTER TABLE notes OWNER TO app")
+    for statement in (
+        "INSERT INTO notes DEFAULT VALUES",
+        "SET default_transaction_read_only = off; COMMIT; INSERT INTO notes DEFAULT VALUES",
+        "BEGIN READ WRITE; TRUNCATE notes; COMMIT",
+        "RESET ALL; COMMIT; SELECT nextval('notes_id_seq')",
+        "SELECT lo_create(0)",
+    ):
+        with pytest.raises(errors.ReadOnlySqlTransaction):
+            rig.client("reads").execute(statement)
+    assert value(rig.client("reads"), "SELECT count(*) FROM notes") == 0
+    rig.client().execute("INSERT INTO notes DEFAULT VALUES")
+    rig.restart(with_module=False)
+    with pytest.raises(errors.ReadOnlySqlTransaction):
+        rig.client("reads").execute("INSERT INTO notes DEFAULT VALUES")
 
 
 def test_refused_logins_are_reported_until_one_succeeds(rig):
@@ -221,33 +237,6 @@ def test_a_changed_default_reaches_used_and_unused_clients_but_not_their_drivers
     assert [value(each, "SHOW timezone") for each in clients] == ["Asia/Tokyo", zone, zone, zone]
 
 
-def test_a_shared_statement_does_not_keep_the_types_rights_or_time_of_its_first_client(rig):
-    rig.administer(
-        "CREATE ROLE outsider ROLE app; CREATE SCHEMA a AUTHORIZATION app; CREATE SCHEMA b AUTHORIZATION app;"
-        " CREATE SCHEMA c AUTHORIZATION app; SET ROLE app; CREATE TABLE a.places (name text, zip int);"
-        " CREATE TABLE b.places (name text, zip text); CREATE TABLE c.places (zip int, more int, name text);"
-        " GRANT SELECT ON a.places TO PUBLIC"
-    )
-    rig.follow(connections=1)
-
-    def run(setting, statement, *parameters):
-        with psycopg.connect(rig.dsn(), autocommit=True) as client:
-            client.execute(f"SET {setting}")
-            return client.execute(statement, parameters, prepare=True).fetchall()
-
-    insert = "INSERT INTO places (name, zip) VALUES (%s, %s) RETURNING name"
-    assert [run(f"search_path = {schema}", insert, "x", "00501") for schema in "ac"] == [[("x",)], [("x",)]]
-    with pytest.raises(errors.FeatureNotSupported, match="must not change parameter types"):
-        run("search_path = b", insert, "x", "00501")
-    assert run("ROLE NONE", "SELECT zip FROM a.places") == [(501,)]
-    with pytest.raises(errors.InsufficientPrivilege, match="schema a"):
-        run("ROLE outsider", "SELECT zip FROM a.places")
-    earlier, later = (run("ROLE NONE", "SELECT 'now'::timestamptz") for _ in range(2))
-    assert earlier < later
-    run("search_path = b", insert, "x", "00501")
-    assert rig.server.value("SELECT zip FROM b.places") == "00501"
-
-
 def test_a_function_can_change_a_privileged_setting_and_set_it_back(rig):
     rig.administer(
         "CREATE FUNCTION quietly() RETURNS void SECURITY DEFINER LANGUAGE plpgsql"
@@ -257,26 +246,6 @@ def test_a_function_can_change_a_privileged_setting_and_set_it_back(rig):
     client.execute("SELECT quietly()")
     rig.reconnect()
     assert value(client, "SHOW session_replication_role") == "origin"
-
-
-def test_describing_a_shared_statement_that_no_longer_returns_rows_is_no_crash(rig):
-    rig.administer(
-        "CREATE SCHEMA a AUTHORIZATION app; CREATE SCHEMA b AUTHORIZATION app; SET ROLE app;"
-        " CREATE PROCEDURE a.p(INOUT x int) LANGUAGE sql AS 'SELECT 1'; CREATE PROCEDURE b.p(x int) LANGUAGE sql AS '';"
-        " CREATE TABLE a.t (x int); CREATE TABLE b.t (x int);"
-        " CREATE RULE soft AS ON DELETE TO b.t DO INSTEAD UPDATE b.t SET x = 0 RETURNING x"
-    )
-    rig.follow(connections=1)
-    one, other = (rig.client(options=f"-c search_path={schema}").pgconn for schema in "ab")
-    direct = rig.client("direct", options="-c search_path=b").pgconn
-    for name, text in ((b"call", b"CALL p(1)"), (b"delete", b"DELETE FROM t RETURNING x")):
-        one.prepare(name, text)
-        assert one.exec_prepared(name, []).status == psycopg.pq.ExecStatus.TUPLES_OK
-        for each in (other, direct):
-            each.prepare(name, text)
-        pooled, expected = (each.describe_prepared(name) for each in (other, direct))
-        is_refused = pooled.error_field(psycopg.pq.DiagnosticField.SQLSTATE) == b"0A000"
-        assert is_refused or (pooled.status, pooled.nfields) == (expected.status, expected.nfields)
 
 
 def test_a_procedure_that_rolls_back_frees_its_plan_and_the_module_does_not_read_it(rig):

@@ -1,16 +1,18 @@
-"""Pinned clients leave the others a connection, within a bound. A migration reconnects only its own database."""
+"""Pinned clients leave the others a connection. Those beyond the limit get an error that names the remedy."""
 
+import re
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import suppress
+from pathlib import Path
 
 import psycopg
 import pytest
 
+from appliance.cli.handlers.dsn_drivers import pooling_note
 from appliance.features.router.budget import Budget
 from appliance.features.router.hub import Peer
 from appliance.features.router.messages import Hello, Status
-from appliance.ha.model.session_module import ALL_DATABASES
 from appliance.node.routing.sessions import Sessions
 from appliance.postgres.client.session_clients import read_counts, read_pinned_pids
 from tests.lab.host import wait_until
@@ -31,7 +33,6 @@ class Member:
         self.rig.follow(
             connections=grant.connections["writes"],
             returns_idle="writes" in grant.return_idle,
-            sessions_full="writes" in grant.sessions_full,
             pinned=pinned(self.rig),
         )
 
@@ -94,35 +95,6 @@ def test_a_shrinking_grant_takes_only_the_unpinned_connections(rig):
 
 
 @pytest.mark.slow
-def test_pins_are_refused_only_when_they_have_filled_the_share_and_the_pool(rig):
-    member = Member(rig, 8)
-    request = rig.client()
-    workers = [member.run(lambda: listener(rig)) for _ in range(7)]
-    member.until(lambda: rig.route.sessions_full and rig.endpoint().usage.pinned == 7, "the share is used up")
-    workers.append(member.run(lambda: listener(rig)))
-    assert rig.endpoint().warning == "", "no client has had to wait yet"
-
-    while True:  # the pool may have had a connection to spare
-        assert member.run(lambda: request.execute("SELECT 1").fetchone()) == (1,)
-        try:
-            workers.append(member.run(lambda: listener(rig)))
-        except psycopg.errors.FeatureNotSupported:
-            break
-        assert len(workers) <= 9
-    assert "pinned clients have filled a pool for writes" in rig.endpoint().warning
-    for _ in range(20):
-        with pytest.raises(psycopg.errors.FeatureNotSupported):
-            request.execute("LISTEN jobs")
-    assert (servers(rig), hears(rig, workers)) == (len(workers) + 1, True)
-    assert read_counts(rig.server.monitor)["refused"] == {("app", "postgres", "listen"): 21}
-
-    for worker in workers[2:]:
-        worker.close()
-    member.until(lambda: not rig.endpoint().warning, "there is room again")
-    assert hears(rig, [*workers[:2], listener(rig)])
-
-
-@pytest.mark.slow
 def test_short_pins_that_fill_the_pool_wait_their_turn(rig):
     member = Member(rig, 4)
     clients = [rig.client() for _ in range(12)]
@@ -139,19 +111,60 @@ def test_short_pins_that_fill_the_pool_wait_their_turn(rig):
     assert read_counts(rig.server.monitor)["refused"] == {}
 
 
-def test_a_migration_reconnects_only_its_database(rig):
-    name = 'mail "box"'
-    rig.administer('CREATE DATABASE "mail ""box"""')
-    with closing(psycopg.connect(rig.dsn(), dbname=name, autocommit=True)) as mail:
-        clients = rig.client(), mail
+def with_pool_size(rig, size):
+    Path(rig.options.directory, "local.ini").write_text(f"default_pool_size = {size}\n")
+    rig.follow(sessions=Sessions("report", has_module=True), connections=20)
 
-        def replaced(migrations):
-            before = [client.execute("SELECT pg_backend_pid()").fetchone() for client in clients]
-            rig.follow(migrations=migrations)
-            after = [client.execute("SELECT pg_backend_pid()").fetchone() for client in clients]
-            return [old != new for old, new in zip(before, after, strict=True)]
 
-        assert replaced({name: 1}) == [False, True]
-        assert replaced({name: 1, "postgres": 1}) == [True, False]
-        assert replaced({"postgres": 1, "unused": 1}) == [False, False]
-        assert replaced({ALL_DATABASES: 9}) == [True, True]
+def test_a_fixed_pool_keeps_one_connection_and_names_the_drivers_options(rig):
+    with_pool_size(rig, 3)
+    first, second, third = (rig.client() for _ in range(3))
+    first.execute("SELECT 1", prepare=True)
+    second.execute("LISTEN jobs")
+    with pytest.raises(psycopg.errors.TooManyConnections) as refusal:
+        third.execute("SELECT 1", prepare=True)
+    for line in pooling_note()[1:]:
+        (option,) = re.findall(r"[\w:]+=\w+", line)
+        assert option in refusal.value.diag.message_primary
+    for statement in (
+        "LISTEN jobs",
+        "SELECT setseed(0)",
+        "CREATE TEMP TABLE kept ()",
+        f"SET app.large = '{'x' * 4000}'",
+    ):
+        with pytest.raises(psycopg.errors.TooManyConnections, match="would be pinned for"):
+            third.execute(statement)
+    assert third.execute("SELECT count(*) FROM pg_prepared_statements").fetchone() == (0,)
+    assert read_counts(rig.server.monitor)["refused"] == {("app", "postgres", "pool_full"): 5}
+    first.execute("SELECT 2", prepare=True)
+    second.execute("UNLISTEN jobs")
+    third.execute("SELECT 1", prepare=True)
+    assert rig.pins() == ["prepare", "prepare"]
+
+
+def test_short_statements_of_many_clients_wait_their_turn_in_a_fixed_pool(rig):
+    def work(client):
+        for _ in range(10):
+            client.execute("SELECT 1", prepare=True)
+            time.sleep(0.01)
+            client.execute("DEALLOCATE ALL")
+
+    with_pool_size(rig, 3)
+    clients = [rig.client() for _ in range(9)]
+    with ThreadPoolExecutor(len(clients)) as pool:
+        list(pool.map(work, clients))
+    assert rig.pins() == []
+
+
+@pytest.mark.slow
+def test_three_times_as_many_clients_as_connections_are_served_or_refused(rig):
+    def prepares(client):
+        with suppress(psycopg.errors.TooManyConnections):
+            return bool(client.execute("SELECT 1", prepare=True))
+        return False
+
+    member = Member(rig, 77)
+    clients = [rig.client() for _ in range(3 * 77)]
+    with ThreadPoolExecutor(len(clients)) as pool:
+        assert sum(member.run(lambda: list(pool.map(prepares, clients)))) == 70
+        assert all(member.run(lambda: list(pool.map(lambda client: client.execute("SELECT 2"), clients))))

@@ -7,7 +7,7 @@ from appliance.node.routing.sessions import Sessions
 
 
 def value(client, statement):
-    return client.execute(statement).fetchone()[0]
+    return client.execute(statement, prepare=False).fetchone()[0]
 
 
 @pytest.fixture(autouse=True)
@@ -20,7 +20,9 @@ def one_backend(rig):
 
 
 @pytest.mark.parametrize("sequence", ["plain", "cached"])
-def test_each_client_reads_its_own_value_also_on_a_new_server(rig, sequence):
+@pytest.mark.parametrize("mode", ["report", "refuse"])
+def test_each_client_reads_its_own_value_also_on_a_new_server(rig, sequence, mode):
+    rig.follow(sessions=Sessions(mode, has_module=True))
     clients, stranger = [rig.client(), rig.client()], rig.client()
     for replace in (lambda: None, rig.reconnect, rig.restart):
         own = [value(each, f"SELECT nextval('{sequence}')") for each in clients]
@@ -30,18 +32,6 @@ def test_each_client_reads_its_own_value_also_on_a_new_server(rig, sequence):
             with pytest.raises(errors.ObjectNotInPrerequisiteState):
                 stranger.execute(f"INSERT INTO notes VALUES (0); SELECT {read}")
     assert rig.pins() == []
-
-
-@pytest.mark.parametrize("sequence", ["plain", "cached"])
-def test_a_cluster_that_refuses_state_never_returns_the_value_of_another_client(rig, sequence):
-    rig.follow(sessions=Sessions("refuse", has_module=True))
-    one, other = rig.client(), rig.client()
-    for read in (f"currval('{sequence}')", "lastval()"):
-        for each in (one, other):
-            each.execute(f"SELECT nextval('{sequence}')")
-        with pytest.raises(errors.FeatureNotSupported, match="session port"):
-            one.execute(f"INSERT INTO notes VALUES (0); SELECT {read}")
-        assert value(one, f"SELECT nextval('{sequence}') = {read}")
 
 
 def test_reserved_numbers_are_not_wasted_between_transactions(rig):

@@ -511,7 +511,7 @@ class Sessions(Scenario):
 
     def set_up(self):
         pinned = {("app", "app", "listen"): 1}
-        self.script(sessions, "read_counts", {"pinned": pinned, "refused": {}, "migrations": {}})
+        self.script(sessions, "read_counts", {"pinned": pinned, "refused": {}})
         module = SessionModuleSeen(loaded=True, revision=PINS_SINCE_REVISION)
         self.snapshot = replace(self.snapshot, report=replace(self.snapshot.report, session_module=module))
         self.members_report(has_pooler=True)

@@ -72,15 +72,6 @@ def test_only_a_pool_that_pinned_clients_can_have_filled_is_reported():
     assert codes(FullPool("app", "shop", 20)) == ["sessions.pool_pinned"]
 
 
-def test_each_migration_reconnects_its_database_however_many_there_are():
-    dice, by_database, recent = Random(2), {}, {}
-    for total in range(1, 500):
-        names = {f"tenant{dice.randrange(100)}" for _ in range(dice.choice((1, 1, 5, 40)))}
-        changed = {name: by_database.get(name, 0) + 1 for name in names}
-        by_database |= changed
-        before, recent = recent, counts.recent_migrations(recent, changed, total)
-        assert len(recent) <= counts.MOST_DATABASES
-        assert migrated(before, recent) == (names if len(names) <= counts.MOST_DATABASES else {ALL_DATABASES})
 
 
 def test_an_older_module_reconnects_all_databases():
@@ -88,15 +79,3 @@ def test_an_older_module_reconnects_all_databases():
     assert migrated(before.changes_by_database, after.changes_by_database) == {ALL_DATABASES}
 
 
-def test_only_a_module_that_pins_has_its_schema_changes_delayed(tmp_path, monkeypatch):
-    def passed_on(revision):
-        module, seen = session_module.SessionModule(tmp_path), []
-        for second, count in enumerate((0, 1, 2, 3, 4, 5, 5, 5)):
-            monkeypatch.setattr(session_module, "boottime_s", lambda second=second: second)
-            answer = SimpleNamespace(session_module=str(count), session_module_revision=revision)
-            module.observe(answer, has_poolers=False)
-            seen.append(module.seen.schema_changes)
-        return seen
-
-    assert passed_on("3") == [0, 1, 1, 1, 4, 4, 4, 5]
-    assert passed_on("2") == [0, 1, 2, 3, 4, 5, 5, 5]
