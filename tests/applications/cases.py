@@ -77,6 +77,11 @@ class Case:
     option: str | None = None
     """The framework's option that avoids that state."""
 
+    @property
+    def keeps_statements(self):
+        """Whether its driver can pin the client too. That is never refused."""
+        return self.program in {RAILS, SQLALCHEMY, ASYNCPG, GRAPHILE_WORKER} or self.program.arguments == ("pgbench",)
+
     def __str__(self):
         return f"{self.program.framework.strip('`').split()[0]}-{self.work}"
 

@@ -24,7 +24,7 @@ class Client:
         self.steps = 0
 
     def run(self, over):
-        with closing(psycopg.connect(self.url, autocommit=True)) as connection:
+        with closing(psycopg.connect(self.url, autocommit=True, prepare_threshold=None)) as connection:
             self.prepare(connection)
             while not over.wait(0.03):
                 self.step(connection)

@@ -12,7 +12,16 @@ PYPI = (
     "asyncpg~=0.30",
     "psycopg[binary]~=3.2",
 )
-NPM = ("pg@8", "knex@3", "sequelize@6", "umzug@3", "node-pg-migrate@7", "graphile-worker@0.16")
+NPM = (
+    "pg@8",
+    "knex@3",
+    "sequelize@6",
+    "umzug@3",
+    "node-pg-migrate@7",
+    "graphile-worker@0.16",
+    "postgres@3",
+    "drizzle-orm@0.44",
+)
 
 
 @cached

@@ -2,7 +2,6 @@
 
 import json
 import subprocess
-import time
 from contextlib import ExitStack, contextmanager
 
 import psycopg
@@ -18,8 +17,9 @@ from tests.harness.operating import do
 from tests.harness.router import Router, address, current_pgbouncer
 
 pytestmark = pytest.mark.timeout(900)
-POOL_SIZE = 4
+POOL_SIZE = 6
 """It also limits the session port, so no program may keep more connections open."""
+PINNED = POOL_SIZE - 1
 TENANTS = ("tenant_a", "tenant_b", "tenant_c")
 EMPTY = f"""
     DROP SCHEMA IF EXISTS public, graphile_worker, {", ".join(TENANTS)} CASCADE;
@@ -104,7 +104,7 @@ def test_both_ports_give_the_direct_result(site, case):
         assert site.result(case.program, "writes", case.work) == direct
         assert site.result(case.program, "sessions", case.work) == direct
     # An unnamed statement pins only for one round trip.
-    assert set(pins.most) <= {case.state, "unnamed_statement"}
+    assert set(pins.most) <= {case.state, "unnamed_statement", *["prepare"] * case.keeps_statements}
     assert pins.refusals() == refusals
 
 
@@ -181,33 +181,19 @@ def started(program, url, *words):
     [("ADD note text DEFAULT 'none'", 1, {"note": "none"}), ("ALTER code TYPE text", "1", {"code": "1"})],
     ids=["new-column", "new-type"],
 )
-def test_new_connections_succeed_after_a_migration(site, speed, program, change, code, changed):
+def test_new_connections_succeed_after_a_migration(site, program, change, code, changed):
     def probe(code):
-        """Occupy the whole pool, so that every server connection runs the statement."""
-        print(json.dumps([site.url("writes"), POOL_SIZE, code]), file=process.stdin, flush=True)
+        """Run the statement on as many server connections as can be pinned."""
+        print(json.dumps([site.url("writes"), PINNED, code]), file=process.stdin, flush=True)
         return json.loads(process.stdout.readline())
-
-    def await_success(code):
-        answers = []
-
-        def succeeds():
-            answers.extend(probe(code))
-            return not any("error" in answer for answer in answers[-POOL_SIZE:])
-
-        site.cluster.wait_until(succeeds, 30, "new connections succeed")
-        return [answer for answer in answers if "error" not in answer]
 
     site.sql(EMPTY)
     row = {"id": 1, "name": "one", "code": 1}
     with site.neighbors(), started(program, site.url("writes"), "probe") as process:
-        assert await_success(1)[-POOL_SIZE:] == [row] * POOL_SIZE
+        assert probe(1) == [row] * PINNED
         with site.router.connect("sessions") as migration:
             migration.execute(f"ALTER TABLE items {change}")
-        migrated_s = time.monotonic()
-        answers = await_success(code)
-        speed("new connections succeed", time.monotonic() - migrated_s, 3)
-        assert answers == [row | changed] * len(answers)
-        assert probe(code) == [row | changed] * POOL_SIZE
+        assert probe(code) == [row | changed] * PINNED
 
 
 def test_tenants_keep_their_rows_through_a_switchover_and_a_rolling_restart(site):

@@ -98,7 +98,7 @@ def rate_ratios(own, plain_port, runs, *words):
 def _throughput(cluster, own, runs):
     with plain_pgbouncer(cluster, own) as port:
         pgbench(own, own.port, "-i")
-        ratios = rate_ratios(own, port, runs, "-S", "-Mprepared", "-c8", "-T4")
+        ratios = rate_ratios(own, port, runs, "-S", "-Mextended", "-c8", "-T4")
     return Result("router-throughput", "read-only pgbench, against a plain PgBouncer", "times", ratios, goal=0.95)
 
 

@@ -131,7 +131,7 @@ def _prepares(dsn):
 def _measured(figures, event, system, dsns, enter=lambda: None):
     with ExitStack() as stack:
         commits = stack.enter_context(_local_commits(system))
-        options = {"busy": 8, "idle": 4, "prepares": False, "pause_s": _PAUSE_S}
+        options = {"busy": 8, "idle": 4, "pause_s": _PAUSE_S}
         routed = {route: stack.enter_context(Clients(dsn, WRITE, enter, **options)) for route, dsn in dsns.items()}
         yield
         for clients in routed.values():

@@ -3,7 +3,7 @@
 import signal
 import subprocess
 import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from functools import partial
 from pathlib import Path
 
@@ -22,6 +22,23 @@ SET search_path = tenant_:client_id, public;
 \\set is_new 0
 \\endif
 """
+_SECURED = """
+SET ROLE app;
+CREATE FUNCTION tenant() RETURNS int STABLE LANGUAGE plpgsql AS $$BEGIN RETURN current_setting('app.tenant'); END$$;
+CREATE TABLE orders AS SELECT id, id % 100 AS tenant FROM generate_series(1, 10000) id;
+CREATE TABLE lines AS SELECT id AS order_id, tenant, amount FROM orders, generate_series(1, 5) amount;
+CREATE INDEX ON orders (id); CREATE INDEX ON lines (order_id); ANALYZE orders, lines;
+ALTER TABLE orders ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+ALTER TABLE lines ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY own ON orders USING (tenant = tenant()); CREATE POLICY own ON lines USING (tenant = tenant())
+"""
+_SECURED_JOIN = """\
+\\set id random(1, 10000)
+BEGIN;
+SET LOCAL app.tenant = 7;
+SELECT sum(amount) FROM orders JOIN lines ON order_id = id WHERE id = :id / 100 * 100 + 7;
+COMMIT;
+"""
 _SMALL_POOL = "default_pool_size = 8\n"
 """With twice as many clients, nearly every transaction needs a handover."""
 
@@ -31,6 +48,7 @@ def sessions(runs):
     with Cluster(settings=settings) as cluster, Router(cluster.up(), pgbouncer=current_pgbouncer()) as own:
         assert own.stored()["sessions"]["has_module"]
         yield from _own_settings(cluster, own, runs)
+        yield _row_security(cluster, own, runs)
         yield _among_others(cluster, own, runs)
     yield _direct(runs)
 
@@ -50,6 +68,36 @@ def _own_settings(cluster, own, runs):
             ratios = rate_ratios(own, port, runs, "-f", script, "-s8", "-Dis_new=1", "-c16", "-T4")
             yield Result(name, what, "times", ratios, goal=goal)
     local.unlink()
+
+
+def _row_security(cluster, own, runs):
+    """Count the CPU time of the backends, against those of a plain PgBouncer."""
+
+    def cpu_s(port):
+        backends = "SELECT pid FROM pg_stat_activity WHERE usename = 'app'"
+        pids = [pid for (pid,) in primary.order(backends)]
+        before = _cpu_of(pids)
+        pgbench(own, port, "-n", "-f", script, "-Mextended", "-c4", "-t500")
+        after = _cpu_of(pid for (pid,) in primary.order(backends))
+        return sum(used - before.get(pid, 0) for pid, used in after.items())
+
+    primary, script = cluster.primary(), own.directory / "row_security.sql"
+    primary.order(_SECURED, "app")
+    script.write_text(_SECURED_JOIN)
+    with plain_pgbouncer(cluster, own) as port, own.connect():
+        sides = [partial(cpu_s, own.port), partial(cpu_s, port)]
+        alternate(sides, 1)  # opens the server connections
+        ours, theirs = alternate(sides, runs)
+    ratios = tuple(a / b for a, b in zip(ours, theirs, strict=True))
+    return Result("sessions-row-security", "CPU time of a row-security join with SET LOCAL", "times", ratios, limit=1.2)
+
+
+def _cpu_of(pids):
+    found = {}
+    for pid in pids:
+        with suppress(FileNotFoundError):
+            found[pid] = int(Path(f"/proc/{pid}/schedstat").read_text().split()[0])
+    return found
 
 
 def _fifth_second(own):

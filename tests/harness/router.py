@@ -1,4 +1,4 @@
-"""A real router, and applications that use it with their drivers' defaults."""
+"""A real router, and applications that use it with the option that `dsn` prints for a pooled port."""
 
 import json
 import signal
@@ -52,7 +52,6 @@ class Router:
         self.network = network
         self.installation = installation or node.installation
         self._options = ["--listen", f"127.0.0.1:{self.port}", "--pgbouncer", pgbouncer, *options]
-        self.prepares = pgbouncer != "pgbouncer"
 
     def __enter__(self):
         return self.start(self.token)
@@ -118,15 +117,14 @@ class Router:
 
     def clients(self, name="writes", **options):
         statement = READ if name == "reads" else WRITE
-        return Clients(self.dsn(name), statement, self.enter, prepares=self.prepares, **options)
+        return Clients(self.dsn(name), statement, self.enter, **options)
 
 
 class Clients:
     """Busy connections that run short transactions, and idle ones that are checked at the end."""
 
-    def __init__(self, dsn, statement=WRITE, enter=lambda: None, *, busy=4, idle=2, prepares=True, pause_s=0.02):
+    def __init__(self, dsn, statement=WRITE, enter=lambda: None, *, busy=4, idle=2, pause_s=0.02):
         self._dsn, self._statement, self._enter, self._pause_s = dsn, statement, enter, pause_s
-        self._options = {} if prepares else {"prepare_threshold": None}
         self._over, self.errors, self.broken, self.results = threading.Event(), [], [], []
         self.refused = []
         """The errors that were failed attempts to connect."""
@@ -175,7 +173,7 @@ class Clients:
 
     def _connect(self):
         try:
-            return psycopg.connect(self._dsn, **self._options)
+            return psycopg.connect(self._dsn, prepare_threshold=None)
         except psycopg.Error as error:
             self.refused.append(str(error))
             raise

@@ -22,8 +22,39 @@ import (
 
 var background = context.Background()
 
-type row interface{ Scan(...any) error }
-type query func(text, key string) row
+// A query returns the first column of its row.
+type query func(text, key string) (string, error)
+
+func firstOfStandard(rows *sql.Rows, err error) (string, error) {
+	if err != nil {
+		return "", err
+	}
+	defer rows.Close()
+	var answer string
+	for rows.Next() {
+		names, _ := rows.Columns()
+		columns := []any{&answer}
+		for range names[1:] {
+			columns = append(columns, new(any))
+		}
+		if err := rows.Scan(columns...); err != nil {
+			return "", err
+		}
+	}
+	return answer, rows.Err()
+}
+
+func firstOfPgx(rows pgx.Rows, err error) (string, error) {
+	if err != nil {
+		return "", err
+	}
+	defer rows.Close()
+	var answer string
+	for rows.Next() {
+		answer = string(rows.RawValues()[0])
+	}
+	return answer, rows.Err()
+}
 
 type pool struct {
 	query       query
@@ -36,14 +67,14 @@ func openStandard(driver, url string) pool {
 		log.Fatal(err)
 	}
 	return pool{
-		func(text, key string) row { return db.QueryRow(text, key) },
+		func(text, key string) (string, error) { return firstOfStandard(db.Query(text, key)) },
 		func(work func(query) error) error {
 			tx, err := db.Begin()
 			if err != nil {
 				return err
 			}
 			defer tx.Rollback()
-			if err := work(func(text, key string) row { return tx.QueryRow(text, key) }); err != nil {
+			if err := work(func(text, key string) (string, error) { return firstOfStandard(tx.Query(text, key)) }); err != nil {
 				return err
 			}
 			return tx.Commit()
@@ -57,10 +88,10 @@ func openPgx(url string) pool {
 		log.Fatal(err)
 	}
 	return pool{
-		func(text, key string) row { return db.QueryRow(background, text, key) },
+		func(text, key string) (string, error) { return firstOfPgx(db.Query(background, text, key)) },
 		func(work func(query) error) error {
 			return db.BeginFunc(background, func(tx pgx.Tx) error {
-				return work(func(text, key string) row { return tx.QueryRow(background, text, key) })
+				return work(func(text, key string) (string, error) { return firstOfPgx(tx.Query(background, text, key)) })
 			})
 		},
 	}
@@ -69,9 +100,8 @@ func openPgx(url string) pool {
 func operate(db pool, client, number int) {
 	var answers []string
 	run := func(ask query, statement string) error {
-		var answer string
 		text := strings.ReplaceAll(os.Getenv(statement), "{client}", strconv.Itoa(client))
-		err := ask(text, strconv.Itoa(number)).Scan(&answer)
+		answer, err := ask(text, strconv.Itoa(number))
 		if err == nil {
 			answers = append(answers, answer)
 		}

@@ -11,6 +11,8 @@ import sqlalchemy
 
 URL = os.environ["DATABASE_URL"]
 PAUSES_S = [int(pause) / 1000 for pause in os.environ["PAUSES_MS"].split()]
+PSYCOPG_OPTIONS = {"prepare_threshold": None} if "UNPINNED" in os.environ else {}
+ASYNCPG_OPTIONS = {"statement_cache_size": 0} if "UNPINNED" in os.environ else {}
 OPERATIONS = (["READ"], ["WRITE"], ["WRITE", "READ"])
 
 
@@ -18,9 +20,9 @@ async def with_psycopg_pool():
     def operate(statements, key, answers):
         with pool.connection() as connection:
             for statement in statements:
-                answers += connection.execute(statement, [key]).fetchone()
+                answers += connection.execute(statement, [key]).fetchone()[:1]
 
-    with psycopg_pool.ConnectionPool(URL) as pool:
+    with psycopg_pool.ConnectionPool(URL, kwargs=PSYCOPG_OPTIONS) as pool:
         await run_clients(lambda *arguments: asyncio.to_thread(operate, *arguments))
 
 
@@ -28,9 +30,9 @@ async def with_sqlalchemy():
     def operate(statements, key, answers):
         with engine.begin() as connection:
             for statement in statements:
-                answers += connection.execute(sqlalchemy.text(statement), {"key": key}).one()
+                answers += connection.execute(sqlalchemy.text(statement), {"key": key}).one()[:1]
 
-    engine = sqlalchemy.create_engine(URL)
+    engine = sqlalchemy.create_engine(URL, connect_args=PSYCOPG_OPTIONS)
     await run_clients(lambda *arguments: asyncio.to_thread(operate, *arguments))
 
 
@@ -43,7 +45,7 @@ async def with_asyncpg():
             for statement in statements:
                 answers.append(await connection.fetchval(statement, key))
 
-    async with asyncpg.create_pool(URL) as pool:
+    async with asyncpg.create_pool(URL, **ASYNCPG_OPTIONS) as pool:
         await run_clients(operate)
 
 
@@ -55,7 +57,7 @@ async def run_clients(operate):
             try:
                 await operate(statements, str(number), answers)
             except Exception as error:
-                problem = " ".join(f"{type(error).__name__}: {error}".split())[:300]
+                problem = " ".join(f"{type(error).__name__}: {error}".split())[:600]
             print(client, number, " ".join(answers), problem, sep="\t", flush=True)
             await asyncio.sleep(pause_s)
             if over.is_set():

@@ -53,13 +53,25 @@ def rust():
     return [_rust_driver(_checksum("rust/Cargo.toml", "rust/main.rs")) / "main"]
 
 
-def java(file):
-    return ["java", "-cp", os.pathsep.join(f"/usr/share/java/{jar}.jar" for jar in JARS), HERE / file]
+def java(file, *words):
+    return ["java", "-cp", os.pathsep.join(f"/usr/share/java/{jar}.jar" for jar in JARS), HERE / file, *words]
 
 
 def python(pool):
     return [_python_pools() / "bin/python", "-P", HERE / "main.py", pool]
 
 
-def node_js():
-    return ["env", f"NODE_PATH={node_frameworks() / 'node_modules'}", "node", HERE / "main.js"]
+def node_js(driver):
+    return ["env", f"NODE_PATH={node_frameworks() / 'node_modules'}", "node", HERE / "main.js", driver]
+
+
+def php(driver):
+    return ["php", HERE / "main.php", driver]
+
+
+def ruby():
+    return ["ruby", HERE / "main.rb"]
+
+
+def odbc():
+    return ["/usr/bin/python3", "-P", HERE / "odbc.py"]

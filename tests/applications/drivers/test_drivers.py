@@ -1,4 +1,4 @@
-"""Real drivers and pools get their own answers through a switchover, with the printed string and no option."""
+"""Real drivers and pools get their own answers through a deployment and a switchover."""
 
 import os
 import subprocess
@@ -7,16 +7,22 @@ from contextlib import contextmanager
 
 import pytest
 
+from tests.applications.clients import running
 from tests.applications.drivers import workload
 from tests.applications.drivers.cases import DRIVERS, LIB_PQ, SOCKET_ERRORS
 from tests.applications.drivers.packages import java
+from tests.applications.pins import Pins
 from tests.harness.cluster import Cluster
 from tests.harness.operating import do
 from tests.harness.router import Router, current_pgbouncer
 
 pytestmark = pytest.mark.timeout(1200)
 SWITCHOVERS = int(os.environ.get("APPLIANCE_TEST_SWITCHOVERS", "1"))
-ROLES = {"session": "session", "pooled": "rw"}
+ROLES = {"session": "session", "pooled": "rw", "unpinned": "rw"}
+STALE = ("cached plan must not change result type", "cached statement plan is invalid")
+"""A direct connection gives this when a statement is used after a change of its columns."""
+CONNECTIONS = 10
+"""of the largest pool"""
 
 
 class Site:
@@ -24,15 +30,32 @@ class Site:
         self.cluster = cluster
         self.router = router
 
-    def printed_string(self, port, form):
+    def printed(self, port, form):
         route = ("--via", "router", "--router", f"127.0.0.1:{self.router.port}", "--role", ROLES[port])
         done = self.cluster.primary().command("dsn", *route, "--format", form)
         assert done.returncode == 0, done
-        return done.stdout.strip()
+        return done
 
-    def running(self, driver, port):
+    def printed_string(self, port, form):
+        return self.printed(port, form).stdout.strip()
+
+    def running(self, driver, port, **options):
+        """The port `unpinned` is the pooled one, with the option that `dsn` prints."""
         self.cluster.wait_whole().order(workload.TABLES, "app")
-        return workload.running(driver, self.printed_string(port, driver.form))
+        printed = self.printed(port, driver.form)
+        url = printed.stdout.strip()
+        if port == "unpinned":
+            assert driver.option in printed.stdout + printed.stderr
+            url += driver.option if driver.option.startswith("&") else ""
+        else:
+            url = url.replace("&prepareThreshold=0", "")
+        return workload.running(driver, url, unpinned=port == "unpinned", **options)
+
+    def deploy(self, clients):
+        for change in workload.DEPLOYMENT:
+            for client in workload.CLIENTS:
+                self.cluster.primary().order(f"ALTER TABLE label{client} {change}", "app")
+            clients.await_progress()
 
     def switch_over(self):
         old = self.cluster.wait_whole()
@@ -43,33 +66,73 @@ class Site:
 @pytest.fixture(scope="module")
 def site():
     pgbouncer = current_pgbouncer()
-    # A busy test host must not make a transaction outlast the drain.
-    with Cluster(settings={"drain_timeout": "20s"}) as cluster, Router(cluster.up(), pgbouncer=pgbouncer) as router:
+    with Cluster() as cluster, Router(cluster.up(), pgbouncer=pgbouncer) as router:
         # Otherwise, a client mostly gets its last server connection again.
         (router.directory / "local.ini").write_text("server_round_robin = 1\n")
         cluster.wait_until(lambda: router.setting("server_round_robin") == "1", 30, "it is loaded")
         yield Site(cluster, router)
 
 
-@pytest.mark.parametrize("port", ROLES)
-@pytest.mark.parametrize("driver", DRIVERS, ids=lambda driver: driver.name)
-def test_answers_and_outcomes_are_right_through_a_switchover(site, driver, port, record_property):
+def cases(*ports):
+    return [
+        pytest.param(driver, port, id=f"{driver.name}-{port}")
+        for driver in DRIVERS
+        for port in ports
+        if driver.option or port != "unpinned"
+    ]
+
+
+def other_than(texts, operations):
+    return {each.error for each in operations if not any(text.lower() in each.error.lower() for text in texts)}
+
+
+@pytest.mark.parametrize(("driver", "port"), cases(*ROLES))
+def test_answers_and_outcomes_are_right_through_a_deployment(site, driver, port, record_property):
+    pins = Pins(site.cluster.wait_whole(), "app")
     with site.running(driver, port) as clients:
         assert not clients.failed
+        with running([pins]):
+            site.deploy(clients)
+        deployed = len(clients.failed)
         for _ in range(SWITCHOVERS):
             site.switch_over()
             clients.await_progress()
-    errors = Counter(operation.error for operation in clients.failed)
-    record_property(
-        "figure", f"{driver.name}, {port} port: {len(clients.operations)} operations, {errors.total()} failed"
-    )
-    print(driver.name, port, len(clients.operations), *errors.items(), sep="\n  ")
+    stale, closed = clients.failed[:deployed], clients.failed[deployed:]
+    outcome = f"{len(clients.operations)} operations, {len(stale)} failed in the deployment, {len(closed)} after it"
+    record_property("figure", f"{driver.name}, {port} port: {outcome}")
+    print(outcome, *Counter(each.error for each in clients.failed).items(), sep="\n  ")
 
     assert not clients.misled
     clients.expect_reported_data(site.cluster.primary())
-    assert not [operation for operation in clients.failed if operation.answers], "a transaction was cut"
-    documented = driver.errors + SOCKET_ERRORS if port == "session" else ()
-    assert not [error for error in errors if not any(text.lower() in error.lower() for text in documented)]
+    assert not other_than(STALE, stale)
+    assert len(stale) <= 2 * len(workload.CLIENTS) * CONNECTIONS, "each statement fails once for each change"
+    assert not [each for each in closed if each.answers and other_than(STALE, [each])], "a transaction was cut"
+    is_kept = port == "session" or "prepare" in pins.most
+    assert not other_than((*driver.errors, *SOCKET_ERRORS, *STALE) if is_kept else (), closed)
+    assert set(pins.most) <= {"unnamed_statement", *["prepare"] * (port == "pooled")}
+    assert "prepare" in pins.most or not (port == "pooled" and driver.keeps_statements)
+
+
+class TestSmallPool:
+    @pytest.fixture(scope="class", autouse=True)
+    @classmethod
+    def small(cls, site):
+        local, size = site.router.directory / "local.ini", str(len(workload.CLIENTS) // 3)
+        before = local.read_text()
+        local.write_text(f"{before}default_pool_size = {size}\n")
+        site.cluster.wait_until(lambda: site.router.setting("default_pool_size") == size, 30, "it is loaded")
+        yield
+        local.write_text(before)
+        site.cluster.wait_until(lambda: site.router.setting("default_pool_size") != size, 30, "it is loaded")
+
+    @pytest.mark.parametrize(("driver", "port"), cases("pooled", "unpinned"))
+    def test_three_times_as_many_clients_work_or_learn_the_option(self, site, driver, port):
+        is_refused = port == "pooled" and driver.keeps_statements
+        with site.running(driver, port, awaits_progress=not is_refused) as clients:
+            if is_refused:
+                site.cluster.wait_until(lambda: clients.failed, 30, "a client is refused")
+        assert not clients.misled
+        assert not other_than([driver.option.lstrip("&")] if is_refused else (), clients.failed)
 
 
 @contextmanager
@@ -88,7 +151,7 @@ def jdbc_listener(url):
             process.kill()
 
 
-@pytest.mark.parametrize("port", ROLES)
+@pytest.mark.parametrize("port", ["session", "pooled"])
 def test_pgjdbc_gets_notifications_until_a_switchover_ends_its_session(site, port):
     def notify(payload):
         with site.router.connect() as sender:

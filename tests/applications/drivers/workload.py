@@ -3,7 +3,9 @@
 A program has one concurrent client for each number in PAUSES_MS, until its input ends. A client numbers its operations
 from 0, and passes that number to the statements in READ and WRITE. It reads, then writes, then does both in one
 transaction, and so on. For each operation it prints its own number, the operation's, the answers and any error, with
-tabs between them. It never repeats a failed operation.
+tabs between them. It never repeats a failed operation. An answer is the first column.
+
+With UNPINNED, a program turns off the statement cache of a driver that takes no such option in its string.
 """
 
 import os
@@ -15,18 +17,19 @@ from threading import Thread
 
 from tests.lab.host import wait_until
 
-PAUSES_MS = (0, 0, 2, 5, 10, 20, 50, 100)
+PAUSES_MS = (0, 0, 1, 2, 5, 10, 20, 50, 100)
 """A stop meets some connections in a transaction, and others idle."""
 CLIENTS = range(len(PAUSES_MS))
 TABLES = "SET ROLE app;" + "".join(
     f"""
     DROP TABLE IF EXISTS label{client}, written{client};
-    CREATE TABLE label{client} AS SELECT 'read{client}:' AS label;
+    CREATE TABLE label{client} AS SELECT 'read{client}:' AS label, 42 AS amount;
     CREATE TABLE written{client} (label text DEFAULT 'wrote{client}:', key text);
     """
     for client in CLIENTS
 )
-_READ = "SELECT label || {parameter} AS answer FROM label{{client}}"
+DEPLOYMENT = ("ADD note text DEFAULT 'new'", "ALTER amount TYPE bigint", "ALTER amount SET NOT NULL")
+_READ = "SELECT label || {parameter} AS answer, * FROM label{{client}}"
 _WRITE = "INSERT INTO written{{client}} (key) VALUES ({parameter}) RETURNING label || key AS answer"
 _OPERATIONS = (("read",), ("wrote",), ("wrote", "read"))
 
@@ -86,8 +89,10 @@ class Workload:
 
 
 @contextmanager
-def running(driver, url):
+def running(driver, url, *, unpinned=False, awaits_progress=True):
     variables = {"DATABASE_URL": url, "PAUSES_MS": " ".join(map(str, PAUSES_MS))}
+    if unpinned:
+        variables["UNPINNED"] = "1"
     for name, statement in (("READ", _READ), ("WRITE", _WRITE)):
         variables[name] = statement.format(parameter=driver.parameter) + " " * driver.padding_bytes
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
@@ -96,7 +101,8 @@ def running(driver, url):
         reader = Thread(target=workload.read)
         reader.start()
         try:
-            workload.await_progress()
+            if awaits_progress:
+                workload.await_progress()
             yield workload
             process.stdin.close()
             assert process.wait(60) == 0

@@ -27,6 +27,8 @@ class Application(ABC):
 
     STORED: str
     """A query for the key and the text of everything that `store` has written."""
+    WIDENED: tuple[str, str, str]
+    """A table that `store` writes, one of its columns, and a wider type for it."""
     PINS = ()
     """The reasons for which a pooled port may pin its connections."""
     LISTENERS = 0

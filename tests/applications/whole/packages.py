@@ -44,3 +44,8 @@ def mediawiki(directory):
 @cached
 def pg_boss(directory):
     call("npm", "install", "--ignore-scripts", "--no-audit", "--prefix", directory, "pg-boss@10.4")
+
+
+@cached
+def postgraphile(directory):
+    call("npm", "install", "--ignore-scripts", "--no-audit", "--prefix", directory, "postgraphile@4")

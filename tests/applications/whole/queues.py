@@ -33,7 +33,8 @@ class Procrastinate(Queue):
     """Its worker polls once an hour, so only a notification starts a job."""
 
     STORED = "SELECT args ->> 'key', args ->> 'text' FROM procrastinate_jobs WHERE task_name = 'record'"
-    PINS = ("listen",)
+    WIDENED = ("procrastinate_jobs", "task_name", "varchar(500)")
+    PINS = ("listen", "prepare")
     LISTENERS = 1
 
     def migrate(self):
@@ -78,6 +79,7 @@ class PgBoss(Queue):
     """Its worker polls, through node-postgres."""
 
     STORED = "SELECT data ->> 'key', data ->> 'text' FROM pgboss.job WHERE name = 'record'"
+    WIDENED = ("pgboss.job", "retry_limit", "bigint")
 
     def migrate(self):
         self.environment["NODE_PATH"] = str(packages.pg_boss() / "node_modules")

@@ -1,10 +1,12 @@
-"""Six servers, each used through its own HTTP API. Telemetry, update checks and federation are off."""
+"""Seven servers, each used through its own HTTP API. Telemetry, update checks and federation are off."""
 
 import json
 import shutil
 from base64 import b64encode
 from itertools import count
 from urllib.parse import urlencode
+
+import psycopg
 
 from tests.applications.whole import packages
 from tests.applications.whole.application import Application, OperationError
@@ -29,6 +31,7 @@ class Gitea(Application):
     """Creates issues. Its driver, lib/pq, parses the unnamed statement in one round trip and runs it in the next."""
 
     STORED = "SELECT name, content FROM issue"
+    WIDENED = ("issue", "name", "varchar(500)")
     PINS = ("unnamed_statement",)
     QUERIES_AFTER_COMMIT = True  # it reads the new issue
     ISSUES = f"/api/v1/repos/{USER}/tracker/issues"
@@ -75,6 +78,7 @@ class Miniflux(Application):
     """Creates categories, also through lib/pq."""
 
     STORED = "SELECT split_part(title, '=', 1), split_part(title, '=', 2) FROM categories WHERE title <> 'All'"
+    WIDENED = ("categories", "user_id", "bigint")
     PINS = ("unnamed_statement",)
 
     def migrate(self):
@@ -108,6 +112,7 @@ class MediaWiki(Application):
         JOIN mediawiki.text ON content_address = 'tt:' || old_id
         WHERE page_title <> 'Main_Page'
     """
+    WIDENED = ("mediawiki.page", "page_len", "bigint")
     PINS = ("advisory_lock",)
     QUERIES_AFTER_COMMIT = True  # its deferred updates
     NESTS_CONNECTIONS = True  # for its object cache
@@ -157,6 +162,7 @@ class Airflow(Application):
     """Creates variables. Its migration holds an advisory lock, but within a transaction, which needs no pin."""
 
     STORED = "SELECT key, description FROM variable"
+    WIDENED = ("variable", "key", "varchar(500)")
 
     def migrate(self):
         self.program = packages.python_application("airflow") / "bin/airflow"
@@ -187,7 +193,8 @@ class Prefect(Application):
     """Creates variables through asyncpg, while its services poll and listen."""
 
     STORED = "SELECT name, value #>> '{}' FROM variable"
-    PINS = ("listen",)
+    WIDENED = ("variable", "name", "text")
+    PINS = ("listen", "prepare", "unnamed_statement")
     LISTENERS = 1
 
     def migrate(self):
@@ -218,6 +225,7 @@ class Prefect(Application):
 class Synapse(Application):
     """Sends messages to a room, through psycopg2."""
 
+    WIDENED = ("event_json", "format_version", "bigint")
     STORED = """
         SELECT json::jsonb #>> '{content,key}', json::jsonb #>> '{content,body}'
         FROM events JOIN event_json USING (event_id) WHERE type = 'm.room.message'
@@ -266,3 +274,36 @@ class Synapse(Application):
             query["from"] = answer.get("end")
         messages = [event["content"] for event in events if event["type"] == "m.room.message"]
         return [(message["key"], message["body"]) for message in messages]
+
+
+class PostGraphile(Application):
+    """Creates notes through GraphQL. It gives node-postgres a name for each statement."""
+
+    STORED = "SELECT key, body FROM notes"
+    WIDENED = ("notes", "key", "varchar(200)")
+    PINS = ("prepare",)
+
+    def migrate(self):
+        with psycopg.connect(self.url) as connection:
+            connection.execute("CREATE TABLE notes (key varchar(50) PRIMARY KEY, body text)")
+
+    def start(self):
+        program = packages.postgraphile() / "node_modules/postgraphile/cli.js"
+        place = ("--host", "127.0.0.1", "--port", self.port)
+        self.serve("node", program, "--connection", self.url, *place, "--disable-query-log", ready="/graphiql")
+
+    def graphql(self, query, **variables):
+        answer = self.request("/graphql", {"query": query, "variables": variables})
+        if "errors" in answer:
+            raise OperationError(answer["errors"])
+        return answer["data"]
+
+    def store(self, key, text):
+        mutation = "mutation($note: NoteInput!) { createNote(input: {note: $note}) { note { body } } }"
+        assert self.graphql(mutation, note={"key": key, "body": text})["createNote"]["note"]["body"] == text
+
+    def read(self):
+        return [
+            (note["key"], note["body"])
+            for note in self.graphql("{ allNotes { nodes { key body } } }")["allNotes"]["nodes"]
+        ]

@@ -1,4 +1,4 @@
-"""Whole applications are migrated and used by concurrent clients through a switchover, on both kinds of port."""
+"""Whole applications are used by concurrent clients through a deployment and a switchover, on both kinds of port."""
 
 import shutil
 import time
@@ -12,7 +12,7 @@ from tests.applications.clients import Neighbor, running
 from tests.applications.pins import Pins
 from tests.applications.whole.application import OperationError
 from tests.applications.whole.queues import PgBoss, Procrastinate
-from tests.applications.whole.servers import Airflow, Gitea, MediaWiki, Miniflux, Prefect, Synapse
+from tests.applications.whole.servers import Airflow, Gitea, MediaWiki, Miniflux, PostGraphile, Prefect, Synapse
 from tests.harness.cluster import Cluster
 from tests.harness.operating import do
 from tests.harness.places import fresh_directory
@@ -20,7 +20,7 @@ from tests.harness.router import Router, address, current_pgbouncer
 from tests.suite.debian import stable_pgbouncer
 
 pytestmark = pytest.mark.timeout(1800)
-APPLICATIONS = (Gitea, Miniflux, MediaWiki, Airflow, Procrastinate, Prefect, Synapse, PgBoss)
+APPLICATIONS = (Gitea, Miniflux, MediaWiki, Airflow, Procrastinate, Prefect, Synapse, PgBoss, PostGraphile)
 ROUTES = {
     "session": ("session", current_pgbouncer),
     "pooled": ("rw", current_pgbouncer),
@@ -64,8 +64,7 @@ def errors_of(users):
 
 @pytest.fixture(scope="module")
 def cluster():
-    # A busy test host must not make a transaction outlast the drain.
-    with Cluster(settings={"drain_timeout": "20s"}) as cluster:
+    with Cluster() as cluster:
         yield cluster.up()
 
 
@@ -102,10 +101,17 @@ def installed(kind, url):
         shutil.rmtree(directory)
 
 
+def deployment(kind):
+    table, column, wider = kind.WIDENED
+    changes = ("ADD deployed text DEFAULT 'yes'", f"ALTER {column} TYPE {wider}", "ALTER deployed SET NOT NULL")
+    return [f"ALTER TABLE {table} {change}" for change in changes]
+
+
 @pytest.mark.parametrize("kind", APPLICATIONS, ids=lambda kind: kind.__name__.lower())
-def test_an_application_keeps_its_data_through_a_switchover(cluster, router, route, kind, record_property):
+def test_an_application_keeps_its_data_through_a_deployment(cluster, router, route, kind, record_property):
     role, _pgbouncer = ROUTES[route]
     is_pooled = role != "session"
+    is_kept = not is_pooled or "prepare" in kind.PINS
     database = f"{kind.__name__.lower()}_{route}"
     old = cluster.wait_whole()
     # Synapse requires the locale C.
@@ -126,6 +132,14 @@ def test_an_application_keeps_its_data_through_a_switchover(cluster, router, rou
                 await_progress()
             assert not errors_of(users)
             assert not pins.refusals()
+            for change in deployment(kind):
+                # A migration that waited without end would hold up the second connection of MediaWiki.
+                statement = f"SET lock_timeout = '300ms'; {change}"
+                cluster.wait_until(lambda statement=statement: old.order(statement, database) or True, 60, change)
+                await_progress()
+            during_deployment = errors_of(users)
+            # On a direct connection too, a kept statement fails once after a change of its columns.
+            assert "prepare" in kind.PINS or not during_deployment
             old.mark_log()
             began_s = time.monotonic()
             do(old, "switchover")
@@ -134,17 +148,17 @@ def test_an_application_keeps_its_data_through_a_switchover(cluster, router, rou
             assert new is not old
             pins.node = new
             await_progress()
-            during_switchover = errors_of(users)
+            during_switchover = errors_of(users) - during_deployment
             for _ in range(3):
                 await_progress()
-        assert errors_of(users) == during_switchover
+        assert errors_of(users) == during_deployment | during_switchover
         if not kind.NESTS_CONNECTIONS:
             assert not any(drain["problem"] for drain in old.logged("sessions.drained"))
-            if is_pooled:
+            if not is_kept:
                 assert not during_switchover
 
         application.settle()
-        assert not (is_pooled and application.exits)
+        assert is_kept or not application.exits
         acknowledged = sorted(row for user in users for row in user.stored)
         stored = sorted(new.order(kind.STORED, database))
         failed_late = [row for user in users for row in user.failed if kind.QUERIES_AFTER_COMMIT and row in stored]
@@ -152,9 +166,11 @@ def test_an_application_keeps_its_data_through_a_switchover(cluster, router, rou
         assert sorted(application.read()) == stored
 
         idle_pins = Counter(listen=kind.LISTENERS if is_pooled else 0)
-        cluster.wait_until(lambda: pins.now() == idle_pins, 60, "only the listeners are pinned")
+        statements = Counter(prepare=100 * ("prepare" in kind.PINS))
+        cluster.wait_until(lambda: pins.now() - statements == idle_pins, 60, "only the expected clients are pinned")
         assert set(pins.most) <= set(kind.PINS if is_pooled else ())
         assert not pins.refusals()
-    outcome = f"{len(acknowledged)} operations, {len(during_switchover)} failed, switchover in {switchover_s:.1f} s"
+    failed = f"{len(during_deployment)} + {len(during_switchover)} failed"
+    outcome = f"{len(acknowledged)} operations, {failed}, switchover in {switchover_s:.1f} s"
     record_property("figure", f"{database}: {outcome}, most pins {dict(pins.most)}")
-    print(*during_switchover, *application.exits, sep="\n")
+    print(*during_deployment, *during_switchover, *application.exits, sep="\n")

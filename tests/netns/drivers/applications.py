@@ -1,4 +1,4 @@
-"""Five drivers with their default settings. Each writes through one URI and reads through another."""
+"""Five drivers with the options for a pooled port. Each writes through one URI and reads through another."""
 
 import re
 import subprocess
@@ -35,7 +35,8 @@ class Applications:
 
 def _jdbc(uri):
     part = urlsplit(uri)
-    return f"jdbc:postgresql://{part.hostname}:{part.port}{part.path}?user={part.username}&password={part.password}"
+    options = f"user={part.username}&password={part.password}&prepareThreshold=0"
+    return f"jdbc:postgresql://{part.hostname}:{part.port}{part.path}?{options}"
 
 
 @contextmanager

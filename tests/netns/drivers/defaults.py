@@ -1,4 +1,4 @@
-"""Write and read with a Python driver's default settings; see applications.py."""
+"""Write and read with a Python driver whose statement cache is off; see applications.py."""
 
 import asyncio
 import os
@@ -15,7 +15,7 @@ SQL = {"write": "INSERT INTO written DEFAULT VALUES RETURNING id", "read": "SELE
 def with_psycopg(word):
     from psycopg_pool import ConnectionPool
 
-    pool = ConnectionPool(URIS[word], open=True)
+    pool = ConnectionPool(URIS[word], kwargs={"prepare_threshold": None}, open=True)
 
     def transaction():
         with pool.connection() as connection:
@@ -28,7 +28,7 @@ def with_asyncpg(word):
     import asyncpg
 
     loop = asyncio.new_event_loop()
-    pool = loop.run_until_complete(asyncpg.create_pool(URIS[word], loop=loop))
+    pool = loop.run_until_complete(asyncpg.create_pool(URIS[word], loop=loop, statement_cache_size=0))
     return lambda: loop.run_until_complete(pool.fetchval(SQL[word]))
 
 

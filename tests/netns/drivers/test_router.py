@@ -1,4 +1,4 @@
-"""Through a router, five drivers with their default settings do not notice planned work."""
+"""Through a router, five drivers without statement caches do not notice planned work."""
 
 import signal
 from collections import Counter

@@ -152,6 +152,21 @@ def test_a_session_finishes_a_long_transaction_while_a_new_one_waits(own, router
     assert own.primary().sql("SELECT count(*) FROM written WHERE id = %s", key) == [(1,)]
 
 
+@pytest.mark.parametrize("port", ["router", "member"])
+def test_a_transaction_that_queries_a_second_connection_finishes(own, router, port):
+    dsn = router.dsn() if port == "router" else pooler(own, "n1")
+    earlier = timeouts(own)
+    with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
+        outer, inner = idle(stack, dsn, "BEGIN"), idle(stack, dsn, "SELECT 1")
+        probe = idle(stack, dsn)
+        stop = pool.submit(switchover, own)
+        own.wait_until(lambda: is_closed(probe), 60, "it drains")
+        inner.execute("SELECT 1")
+        outer.execute("INSERT INTO written DEFAULT VALUES; COMMIT")
+        stop.result()
+    assert timeouts(own) == earlier
+
+
 def test_a_longer_transaction_is_cut_and_logged(own, router):
     old = own.wait_whole()
     with configured(own, {"drain_timeout": "1s"}), ExitStack() as stack:

@@ -1,4 +1,4 @@
-"""Pinned clients and migrations, from the module of a real cluster to its router, its PgBouncer and its commands."""
+"""Pinned clients, from the module of a real cluster to its router, its PgBouncer and its commands."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
@@ -90,42 +90,45 @@ def test_pinned_clients_and_refusals_are_shown_and_are_no_alarm(own, router):
     own.wait_until(lambda: not is_refused(), 30, "it is allowed again")
 
 
-def test_a_members_pool_that_pinned_clients_fill_is_reported(own):
+def problems(cluster):
+    return {each["code"]: each["message"] for each in cluster.primary().view()["problems"]}
+
+
+def test_a_members_pool_refuses_the_last_pin_and_that_raises_the_verdict(own):
     dsn = pooler(own)
-    with ExitStack() as stack, ThreadPoolExecutor(1) as pool, ExitStack() as workers:
-        request = connect(stack, dsn)
-        for _ in range(2):
-            connect(workers, dsn).execute("LISTEN jobs")
-        requests = []
+    with ExitStack() as stack:
+        connect(stack, dsn).execute("SELECT 1", prepare=True)
+        refused = connect(stack, dsn)
 
         def reported():
-            if not requests or requests[-1].done():  # a reload lets PgBouncer exceed its pool size for a moment
-                requests.append(pool.submit(request.execute, "SELECT 1"))
-            return notices(own).get("sessions.pool_pinned")
+            with pytest.raises(psycopg.errors.TooManyConnections, match="prepare_threshold=None"):
+                refused.execute("SELECT 1", prepare=True)
+            return problems(own).get("sessions.pool_pinned")
 
-        message = own.wait_until(reported, 30, "it is reported")
-        assert "app in app wait in the PgBouncer of n1" in message
-        workers.close()
-        assert all(each.result(30).fetchone() == (1,) for each in requests)
-    own.wait_until(lambda: "sessions.pool_pinned" not in notices(own), 30, "it has ended")
+        assert "too many are pinned" in own.wait_until(reported, 30, "it is reported")
+        assert own.primary().command("status", "--exit-code").returncode == 10
+        assert refused.execute("SELECT 2").fetchone() == (2,)
+    own.wait_until(lambda: "sessions.pool_pinned" not in problems(own), 60, "it has ended")
 
 
-@pytest.mark.parametrize("port", ["router", "member"])
-def test_table_swaps_reconnect_only_their_database_and_only_every_few_seconds(own, router, port):
-    dsn = pooler(own) if port == "member" else router.dsn()
-    with ExitStack() as stack:
-        busy, quiet = connect(stack, dsn), connect(stack, dsn, dbname="postgres")
-        backends = {busy: set(), quiet: set()}
-        swaps = []
+def test_a_port_on_which_clients_wait_raises_the_verdict(own, router):
+    (router.directory / "local.ini").write_text("default_pool_size = 1\n")
+    own.wait_until(lambda: router.setting("default_pool_size") == "1", 30, "it is loaded")
+    own.wait_until(lambda: not router.show("SERVERS"), 30, "the earlier connections are closed")
+    with ExitStack() as stack, ThreadPoolExecutor(1) as pool:
+        with router.connect() as pinned:
+            pinned.execute("SELECT setseed(0)")
+            request = pool.submit(connect(stack, router.dsn()).execute, "SELECT 1")
+            own.wait_until(lambda: "router.not_serving" in problems(own), 30, "it is reported")
+            assert own.primary().command("status", "--exit-code").returncode == 10
+            own.wait_until(lambda: "1 are pinned" in own.primary().get("routers")["routers"][0]["problem"], 30, "why")
+        request.result(30)
+    (router.directory / "local.ini").unlink()
+    own.wait_until(lambda: "router.not_serving" not in problems(own), 30, "it has ended")
 
-        def swap():
-            busy.execute("DROP TABLE IF EXISTS swapped; CREATE TABLE swapped (id int)")
-            busy.execute("SELECT * FROM swapped WHERE id = %s", [1], prepare=True)
-            swaps.append(1)
-            for client, seen in backends.items():
-                seen.add(client.execute("SELECT pg_backend_pid()").fetchone())
-            return len(backends[busy]) > 3
 
-        own.wait_until(swap, 60, "it has reconnected three times")
-        assert len(backends[quiet]) == 1
-        assert len(swaps) > 10
+def test_an_auth_type_that_fails_every_login_is_rejected(own, router):
+    (router.directory / "local.ini").write_text("auth_type = trust\nlogfile = own.log\n")
+    own.wait_until(lambda: "auth_type" in own.primary().get("routers")["routers"][0]["problem"], 30, "it is reported")
+    assert router.server()
+    (router.directory / "local.ini").unlink()

@@ -13,9 +13,9 @@ from psycopg.conninfo import make_conninfo
 from appliance.features.router.process.child import kill
 from tests.harness import session_judge
 from tests.harness.cluster import HEAL_LIMIT_S, Cluster
-from tests.harness.operating import do
+from tests.harness.operating import configured, do
 from tests.harness.places import free_ports
-from tests.harness.router import ENDPOINTS, Clients, Router, current_pgbouncer, invite
+from tests.harness.router import ENDPOINTS, Clients, Router, address, current_pgbouncer, invite
 from tests.harness.session_judge import judge, script
 from tests.postgres.instance.bouncer import Bouncer
 from tests.suite.debian import stable_pgbouncer
@@ -102,7 +102,54 @@ def test_a_new_connection_can_prepare_after_a_change_of_a_parameters_type(own, r
     own.primary().sql(f"CREATE TABLE {port} AS SELECT 1 AS id")
     assert own.wait_until(rows, 20, "the table is there") == [(1,)]
     own.primary().sql(f"ALTER TABLE {port} ALTER id TYPE text, ADD note text")
-    own.wait_until(lambda: rows() == [("1", None)], 20, "the poolers have reconnected")
+    own.wait_until(lambda: rows() == [("1", None)], 20, "the change is there")
+
+
+def test_updates_and_vacuum_neither_cancel_a_report_nor_hold_up_other_readers(own, router):
+    primary = own.wait_whole()
+    own.wait_until(lambda: router.server("reads") != router.server(), 30, "reads go to a standby")
+    primary.sql("CREATE TABLE figures WITH (fillfactor = 40) AS SELECT generate_series(1, 1000) AS id, 0 AS round")
+    with router.connect("reads") as report, router.connect("reads") as other:
+
+        def has_round(number):
+            return other.execute("SELECT min(round) FROM figures").fetchone() == (number,)
+
+        own.wait_until(lambda: has_round(0), 30, "the table is there")
+        report.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM figures")
+        ((xmin,),) = report.execute("SELECT pg_snapshot_xmin(pg_current_snapshot())::text")
+        held = f"SELECT count(*) FROM pg_replication_slots WHERE xmin::text::int8 <= {xmin}"
+        own.wait_until(lambda: primary.order(held)[0][0], 30, "the primary knows the report")
+        for number in (1, 2, 3):
+            primary.sql(f"UPDATE figures SET round = {number}")
+            primary.sql("VACUUM figures")
+            own.wait_until(lambda number=number: has_round(number), 20, "replay goes on")
+        assert report.execute("SELECT max(round) FROM figures").fetchone() == (0,)
+        assert report.execute("SHOW idle_in_transaction_session_timeout").fetchone() == ("10min",)
+    assert primary.sql("SHOW idle_in_transaction_session_timeout") == [("0",)]
+
+
+def test_a_switchover_ends_the_client_that_has_filled_an_unlogged_table(own, router):
+    with router.connect() as loader, router.connect() as other:
+        loader.execute("CREATE UNLOGGED TABLE staging AS SELECT generate_series(1, 1000)")
+        other.execute("INSERT INTO written DEFAULT VALUES")
+        do(own.wait_whole(), "switchover")
+        with pytest.raises(psycopg.errors.CrashShutdown, match="unlogged table"):
+            loader.execute("CREATE TABLE loaded AS TABLE staging")
+        assert other.execute("SELECT to_regclass('loaded')").fetchone() == (None,)
+
+
+def test_an_asynchronous_failover_ends_the_clients_and_a_switchover_does_not(own, router):
+    with configured(own, {"synchronous_mode": "off"}), router.connect() as client:
+        client.execute("INSERT INTO written DEFAULT VALUES")
+        do(own.wait_whole(), "switchover")
+        client.execute("INSERT INTO written DEFAULT VALUES")
+        old = own.wait_whole()
+        old.lose_host()
+        own.wait_until(lambda: router.server() not in {None, address(old)}, 60, "it follows")
+        with pytest.raises(psycopg.errors.CrashShutdown, match="may have undone commits"):
+            client.execute("SELECT 1")
+        old.start()
+        own.wait_whole()
 
 
 def test_a_cancel_on_the_read_port_reaches_its_query(own, router):

@@ -162,7 +162,7 @@ def test_a_failover_ends_only_the_transactions_on_the_old_primary(site):
 
 def test_the_configuration_accepts_the_defaults_of_drivers(site):
     version, admin = version_of("pgbouncer"), site.pooler._console
-    assert admin.setting("max_prepared_statements") == ("200" if version >= (1, 21) else "")
+    assert admin.setting("max_prepared_statements") == ("0" if version >= (1, 21) else "")
     assert bool(admin.setting("ignore_startup_parameters")) == (version < (1, 20))
     if version >= (1, 20):
         with psycopg.connect(site.dsn(), options="-c extra_float_digits=3") as client:

@@ -17,6 +17,7 @@
 #include "storage/proc.h"
 #include "tcop/tcopprot.h"
 #include "utils/timeout.h"
+#include "utils/timestamp.h"
 
 #define DRAIN_SIGNAL SIGUSR2	/* a client's backend otherwise ignores it */
 
@@ -239,11 +240,14 @@ drain_note_shared(void)
 void
 drain_note_held(Reason reason, bool expects_more)
 {
-	bool		needs_grace = expects_more || (has_statement && !is_reset);
+	bool		needs_grace;
 
+	status_hold(reason);
+	if (reason == REASON_PREPARE)	/* drivers such as PDO close a statement right after its use */
+		expects_more = !TimestampDifferenceExceeds(status_own_holder()->counted_at, GetCurrentTimestamp(), GRACE_MS);
+	needs_grace = expects_more || (has_statement && !is_reset);
 	allows_only_reset = !expects_more;
 	has_statement = false;
-	status_hold(reason);
 	pq_flush();					/* a backend that is terminated while it waits to write drops its answer */
 	if (needs_grace)
 		enable_timeout_after(grace_timeout, GRACE_MS);

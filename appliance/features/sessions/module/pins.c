@@ -134,12 +134,6 @@ pins_start(void)
 	will_have_temporary_objects = has_temporary_objects;
 }
 
-static bool
-has_other_session_user(void)
-{
-	return GetSessionUserId() != GetAuthenticatedUserId();
-}
-
 /* A function may create and drop a temporary table, so only the commit can tell whether one remains. */
 void
 pins_before_commit(void)
@@ -153,7 +147,7 @@ pins_before_commit(void)
 		if (will_have_temporary_objects && !has_temporary_objects)
 			pins_admit(REASON_TEMPORARY_OBJECT);
 	}
-	if (has_other_session_user())
+	if (GetSessionUserId() != GetAuthenticatedUserId()) /* SET SESSION AUTHORIZATION */
 		pins_admit(REASON_SETTING);
 }
 
@@ -227,7 +221,7 @@ pins_reason(void)
 		return REASON_TEMPORARY_OBJECT;
 	if (own_statements > 0)
 		return REASON_PREPARE;
-	if (client_session->kept.length > 0 || has_other_session_user())
+	if (client_session->kept.length > 0 || GetSessionUserId() != GetAuthenticatedUserId())
 		return REASON_SETTING;
 	if (holds_cursors())
 		return REASON_HELD_CURSOR;

@@ -53,7 +53,6 @@ static void
 on_drop(void *unused)
 {
 	values = NULL;
-	earlier_values = NULL;
 }
 
 /* A hash table has a memory context of its own, whose identifier is the table's name and lies directly behind it. */

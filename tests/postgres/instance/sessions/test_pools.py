@@ -11,7 +11,7 @@ from tests.lab.host import wait_until
 
 def load(rig, database="postgres"):
     dsn = rig.dsn().replace("dbname=postgres", f"dbname={database}")
-    return Clients(dsn, "SELECT 1 FROM pg_sleep(0.05)", busy=12, idle=0, pause_s=0, prepares=False)
+    return Clients(dsn, "SELECT 1 FROM pg_sleep(0.05)", busy=12, idle=0, pause_s=0)
 
 
 def servers(rig, database="postgres"):

@@ -15,8 +15,6 @@ SHOP = ("app", "shop")
 def test_pinned_clients_and_sessions_together_leave_a_quarter():
     usage = {claim(1, "sessions"): Usage(wanted=500), claim(1): Usage(open=25, wanted=25, pinned=25)}
     assert shares.grants(80, usage, {}) == {claim(1, "sessions"): 35, claim(1): 45}
-    assert not shares.sessions_are_full(80, usage)
-    assert shares.sessions_are_full(80, {**usage, claim(1, "sessions"): Usage(open=35, wanted=500)})
 
 
 def test_a_router_with_pinned_clients_keeps_an_equal_part_for_its_transactions():
@@ -54,19 +52,3 @@ def test_a_backend_whose_pinned_client_keeps_changing_does_not_count():
     for second in range(10):
         pins.observe(servers(3, client=f"client{second}"), {0, 1, 2}, second)
     assert not pins.pinned
-
-
-def test_pins_that_cannot_be_refused_do_not_grow_the_pool_without_end():
-    pins, now_s = Pins(), 0
-
-    def beside(count, waited_s):
-        nonlocal now_s
-        for _ in range(2):
-            now_s += 2
-            pins.observe(servers(count), range(count), now_s)
-        pool = {"user": "app", "database": "shop", "sv_active": str(count), "maxwait": str(waited_s)}
-        pins.limit([pool], share_is_used_up=True)
-        return pins.beside_pools[SHOP], pins.are_refused
-
-    steps = ((6, 0), (8, 0), (8, 5), (9, 60), (0, 0))
-    assert [beside(*step) for step in steps] == [(6, False), (6, False), (8, True), (8, True), (0, False)]

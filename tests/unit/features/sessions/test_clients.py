@@ -1,7 +1,6 @@
 """The module's counts stay small in a report, wake no member, and are shown by role, database and reason."""
 
 from random import Random
-from types import SimpleNamespace
 
 from appliance.api.http.prometheus import Page
 from appliance.cluster.json_values import to_json
@@ -10,9 +9,7 @@ from appliance.features.sessions.text import client_lines
 from appliance.frozen import replace
 from appliance.ha.model.pooled_clients import ClientCount, FullPool, PooledClients
 from appliance.ha.model.reports import alike
-from appliance.ha.model.session_module import ALL_DATABASES, SessionModuleSeen, migrated
 from appliance.node.agent.reporter import _news
-from appliance.node.instance import session_module
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import published
 
@@ -66,16 +63,14 @@ def test_status_adds_up_the_members_and_a_metric_has_only_its_own():
 
 def test_only_a_pool_that_pinned_clients_can_have_filled_is_reported():
     def codes(*pools):
-        return [each.code for each in clients.notices(cluster(pooled_clients=LISTENERS, full_pools=pools))]
+        return [each.code for each in clients.findings(cluster(pooled_clients=LISTENERS, full_pools=pools))]
 
     assert codes() == codes(FullPool("app", "shop", 21), FullPool("app", "mail", 2)) == []
     assert codes(FullPool("app", "shop", 20)) == ["sessions.pool_pinned"]
 
 
-
-
-def test_an_older_module_reconnects_all_databases():
-    before, after = (SessionModuleSeen(loaded=True, schema_changes=count, revision=2) for count in (0, 1))
-    assert migrated(before.changes_by_database, after.changes_by_database) == {ALL_DATABASES}
-
-
+def test_refused_pins_raise_the_applications_verdict():
+    found = list(clients.findings(cluster(pooled_clients=PooledClients(is_full=True))))
+    assert {(each.code, each.severity, each.application) for each in found} == {
+        ("sessions.pool_pinned", "degraded", True)
+    }

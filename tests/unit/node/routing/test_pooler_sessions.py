@@ -24,6 +24,9 @@ class Pgbouncer:
             "track_extra_parameters": ", ".join(ALL),
             "conffile": str(self.main),
             "server_reset_query": "DISCARD ALL",
+            "auth_type": "hba",
+            "listen_port": "6432",
+            "default_pool_size": "20",
         }
         self._row = {"version": f"PgBouncer {version}", "name": "reporting", "pool_mode": user_mode}
 
@@ -105,3 +108,23 @@ def test_an_unreadable_file_with_a_shared_mode_closes_the_port(tmp_path):
     pgbouncer = Pgbouncer(tmp_path, mode="transaction")
     pgbouncer.main.unlink()
     assert "cannot read" in pgbouncer.choose(PROTECTED).closed
+
+
+@pytest.mark.parametrize(
+    ("values", "auth_type", "is_chosen"),
+    [([], "hba", False), ([200], "hba", True), ([200], "scram-sha-256", False), ([200, 200], "scram-sha-256", True)],
+)
+def test_statements_are_shared_only_by_the_operators_choice(tmp_path, values, auth_type, is_chosen):
+    pgbouncer = Pgbouncer(tmp_path)
+    pgbouncer.listen.write_text(f"{pgbouncer.listen.read_text()}max_prepared_statements = 0\n")
+    own = "".join(f"max_prepared_statements = {value}\n" for value in values)
+    pgbouncer.main.write_text(f"{pgbouncer.main.read_text()}%include {pgbouncer.listen}\n{own}")
+    pgbouncer.settings().update(auth_type=auth_type, max_prepared_statements="200")
+    option = pgbouncer.choose(PROTECTED).connect_option
+    assert ("option:shared_statements" in option, "option:pool:6432:20" in option) == (is_chosen, True)
+
+
+def test_a_change_of_the_sharing_restarts_pgbouncer(tmp_path):
+    pgbouncer = Pgbouncer(tmp_path)
+    pgbouncer.listen.write_text(f"{pgbouncer.listen.read_text()}max_prepared_statements = 200\n")
+    assert pgbouncer.choose(PROTECTED).needs_restart
