@@ -105,6 +105,5 @@ DRIVERS = (
         (_SHUTDOWN, "08S01"),
         parameter="?",
         option="UseServerSidePrepare=0",
-        keeps_statements=True,
     ),
 )

@@ -40,6 +40,9 @@ const drivers = {
 };
 const [query, transaction, end] = drivers[process.argv[2]]();
 
+// postgres.js does not catch an error of its own first query on a connection.
+process.on("unhandledRejection", (error) => console.log([0, 0, "", `${error.code} ${error.message}`].join("\t")));
+
 function template(text) {
   return Object.assign(text.split("$1"), { raw: text.split("$1") });
 }

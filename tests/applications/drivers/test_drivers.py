@@ -59,8 +59,10 @@ class Site:
 
     def switch_over(self):
         old = self.cluster.wait_whole()
+        old.mark_log()
         do(old, "switchover")
         assert self.cluster.wait_whole() is not old
+        assert [each for each in old.logged("sessions.drained") if each["problem"]] == []
 
 
 @pytest.fixture(scope="module")
@@ -132,7 +134,9 @@ class TestSmallPool:
             if is_refused:
                 site.cluster.wait_until(lambda: clients.failed, 30, "a client is refused")
         assert not clients.misled
-        assert not other_than([driver.option.lstrip("&")] if is_refused else (), clients.failed)
+        if is_refused:  # the error ends the connection, which some drivers report for their next statement too
+            assert any(driver.option.lstrip("&") in each.error for each in clients.failed)
+        assert not other_than((driver.option.lstrip("&"), *driver.errors) if is_refused else (), clients.failed)
 
 
 @contextmanager

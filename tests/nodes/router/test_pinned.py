@@ -98,16 +98,15 @@ def test_a_members_pool_refuses_the_last_pin_and_that_raises_the_verdict(own):
     dsn = pooler(own)
     with ExitStack() as stack:
         connect(stack, dsn).execute("SELECT 1", prepare=True)
-        refused = connect(stack, dsn)
 
         def reported():
             with pytest.raises(psycopg.errors.TooManyConnections, match="prepare_threshold=None"):
-                refused.execute("SELECT 1", prepare=True)
+                connect(stack, dsn).execute("SELECT 1", prepare=True)
             return problems(own).get("sessions.pool_pinned")
 
         assert "too many are pinned" in own.wait_until(reported, 30, "it is reported")
         assert own.primary().command("status", "--exit-code").returncode == 10
-        assert refused.execute("SELECT 2").fetchone() == (2,)
+        assert connect(stack, dsn).execute("SELECT 2").fetchone() == (2,)
     own.wait_until(lambda: "sessions.pool_pinned" not in problems(own), 60, "it has ended")
 
 

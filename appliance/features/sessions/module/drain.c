@@ -56,7 +56,7 @@ now_ms(void)
 static bool
 is_draining(void)
 {
-	if (((volatile Holder *) status_own_holder())->drained_pid == MyProcPid)
+	if (((volatile Holder *) own_holder)->drained_pid == MyProcPid)
 		return true;
 	return shared->drain_until_ms != 0 && now_ms() < shared->drain_until_ms;
 }
@@ -140,19 +140,11 @@ close_gently(int code, Datum unused)
 	discard_input(LINGER_MS, LINGER_MS);
 }
 
-static void
-on_exit_of_backend(int code, Datum unused)
-{
-	status_release();
-}
-
 void
 drain_start(void)
 {
 	grace_timeout = RegisterTimeout(USER_TIMEOUT, on_end_of_grace);
-	*status_own_holder() = (Holder) {0};	/* an earlier backend can have had this pid */
 	pqsignal(DRAIN_SIGNAL, on_signal);
-	before_shmem_exit(on_exit_of_backend, 0);
 	on_proc_exit(close_gently, 0);
 }
 
@@ -244,7 +236,7 @@ drain_note_held(Reason reason, bool expects_more)
 
 	status_hold(reason);
 	if (reason == REASON_PREPARE)	/* drivers such as PDO close a statement right after its use */
-		expects_more = !TimestampDifferenceExceeds(status_own_holder()->counted_at, GetCurrentTimestamp(), GRACE_MS);
+		expects_more = !TimestampDifferenceExceeds(own_holder->counted_at, GetCurrentTimestamp(), GRACE_MS);
 	needs_grace = expects_more || (has_statement && !is_reset);
 	allows_only_reset = !expects_more;
 	has_statement = false;
@@ -264,11 +256,11 @@ void
 drain_explain(ErrorData *error)
 {
 	bool		is_drained = is_closing && error->sqlerrcode == ERRCODE_ADMIN_SHUTDOWN;
-	bool		has_lost_data = error->sqlerrcode == ERRCODE_CRASH_SHUTDOWN;	/* see losses.c */
+	bool		is_own = error->sqlerrcode == ERRCODE_CRASH_SHUTDOWN || error->sqlerrcode == ERRCODE_TOO_MANY_CONNECTIONS;
 
 	if (error->elevel != FATAL)
 		return;
-	has_sent_error = error->output_to_client && (is_drained || has_lost_data);
+	has_sent_error = error->output_to_client && (is_drained || is_own);
 	if (!is_drained)
 		return;
 	error->detail = pstrdup("The server is about to stop. No transaction was open, and no further statement has run.");

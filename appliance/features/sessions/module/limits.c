@@ -38,14 +38,12 @@ limits_set_pool(const char *name, int size)
 bool
 limits_enter(void)
 {
-	Holder	   *own = status_own_holder();
-
-	if (own->counted_pid == MyProcPid)
+	if (own_holder->counted_pid == MyProcPid)
 		return false;
-	own->pool = pool;
-	own->counted_at = GetCurrentTimestamp();
+	own_holder->pool = pool;
+	own_holder->counted_at = GetCurrentTimestamp();
 	pg_write_barrier();
-	own->counted_pid = MyProcPid;
+	own_holder->counted_pid = MyProcPid;
 	return true;
 }
 
@@ -72,30 +70,29 @@ is_full(int age_ms)
 	return on_server * 100 >= MaxConnections * SERVER_PERCENT || (pool != 0 && in_pool >= pool_limit);
 }
 
-/* Return whether this client may be pinned. */
-bool
-limits_admit(void)
-{
-	while (limits_enter() && is_full(0))
-	{
-		status_own_holder()->counted_pid = 0;
-		if (is_full(LASTING_MS))
-			return false;
-		WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS, PG_WAIT_EXTENSION);
-		ResetLatch(MyLatch);
-		CHECK_FOR_INTERRUPTS();
-	}
-	return true;
-}
-
-void
-limits_refuse(Reason reason)
+static void
+refuse(Reason reason, int level)
 {
 	const char *remedy = "turn off the driver's statement cache: " DRIVER_OPTIONS;
 
 	if (reason != REASON_PREPARE)
 		remedy = psprintf("this one would be pinned for %s", reason_names[reason]);
 	status_count_refusal(REASON_POOL_FULL);
-	ereport(ERROR, errcode(ERRCODE_TOO_MANY_CONNECTIONS), errmsg("too many pooled clients are pinned to a server connection; %s", remedy),
+	ereport(level, errcode(ERRCODE_TOO_MANY_CONNECTIONS), errmsg("too many pooled clients are pinned to a server connection; %s", remedy),
 			errhint("`appliance status` lists the pinned clients. More fit with a higher max_connections, or a larger pool."));
+}
+
+/* Return once this client may be pinned, or raise an error of this level. */
+void
+limits_admit(Reason reason, int level)
+{
+	while (limits_enter() && is_full(0))
+	{
+		own_holder->counted_pid = 0;
+		if (is_full(LASTING_MS))
+			refuse(reason, level);
+		WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, POLL_MS, PG_WAIT_EXTENSION);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
 }

@@ -123,6 +123,7 @@ watch_connection(void)
 {
 	if (next_executor_hook || am_walsender)
 		return;
+	status_start();
 	drain_start();
 	wire_start();
 	next_executor_hook = ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;

@@ -38,8 +38,7 @@ pins_admit(Reason reason)
 {
 	if (mode != REFUSING || reason == REASON_HIDDEN_STATE)
 	{
-		if (!limits_admit())
-			limits_refuse(reason);
+		limits_admit(reason, ERROR);
 		if (reason == REASON_HIDDEN_STATE || reason == REASON_LOAD)
 			pins_hold(reason);
 		return;

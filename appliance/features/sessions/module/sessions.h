@@ -130,8 +130,7 @@ extern void functions_check_block(DoStmt *block);
 /* limits.c */
 extern void limits_set_pool(const char *name, int size);
 extern bool limits_enter(void);
-extern bool limits_admit(void);
-extern void limits_refuse(Reason reason);
+extern void limits_admit(Reason reason, int level);
 
 /* losses.c */
 extern void losses_receive(const char *piece);
@@ -184,7 +183,8 @@ extern void unnamed_explain(ErrorData *error);
 extern const char *const reason_names[REASONS];
 extern Tally *status_tally(void);
 extern void status_count_refusal(Reason reason);
-extern Holder *status_own_holder(void);
+extern Holder *own_holder;
+extern void status_start(void);
 extern void status_hold(Reason reason);
 extern void status_release(void);
 extern int	status_holder_pid(int number);

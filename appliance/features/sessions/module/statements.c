@@ -6,7 +6,6 @@
  */
 #include "sessions.h"
 
-#include "commands/prepare.h"
 #include "mb/pg_wchar.h"
 #include "tcop/tcopprot.h"
 #include "utils/memutils.h"
@@ -92,7 +91,6 @@ void
 statements_after_parse(void)
 {
 	CachedPlanSource *source = dlist_tail_element(CachedPlanSource, node, saved_sources);
-	bool		has_place;
 
 	if (source->query_context != NULL && strcmp(source->query_context->name, "unnamed prepared statement") == 0)
 	{
@@ -102,13 +100,12 @@ statements_after_parse(void)
 	if (pooler_shares_statements && has_shared_name())
 		return;
 	pins_hold_during(source);
-	HOLD_CANCEL_INTERRUPTS();	/* after an error, the client would not know that the statement exists */
-	has_place = pooler_shares_statements || limits_admit();
+
+	/* After a mere error, a driver that also prepares its ROLLBACK could never end the transaction. */
+	HOLD_CANCEL_INTERRUPTS();
+	if (!pooler_shares_statements)
+		limits_admit(REASON_PREPARE, FATAL);
 	RESUME_CANCEL_INTERRUPTS();
-	if (has_place)
-		return;
-	DropAllPreparedStatements();	/* the client was not pinned, so this is the only one */
-	limits_refuse(REASON_PREPARE);
 }
 
 /* A Bind that fails leaves no trace in the statement. */

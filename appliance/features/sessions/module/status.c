@@ -2,6 +2,7 @@
 #include "sessions.h"
 
 #include "lib/stringinfo.h"
+#include "storage/ipc.h"
 #include "storage/proc.h"
 
 /* Raise this and SESSIONS_REVISION in postgres/config/modules.py for a fix that must reach running servers. */
@@ -21,6 +22,8 @@ const char *const reason_names[REASONS] = {
 	[REASON_CURRVAL] = "currval",
 	[REASON_POOL_FULL] = "pool_full",
 };
+
+Holder	   *own_holder;			/* signal handlers read it, also after MyProc has been cleared */
 
 /* Return the counts of this role in this database. Beyond the table's end, they are this backend's own. */
 Tally *
@@ -47,34 +50,38 @@ status_count_refusal(Reason reason)
 	__atomic_add_fetch(&status_tally()->refused[reason], 1, __ATOMIC_RELAXED);
 }
 
-Holder *
-status_own_holder(void)
+static void
+on_exit_of_backend(int code, Datum unused)
 {
-	return &shared->holders[MyProc - ProcGlobal->allProcs];
+	status_release();
+}
+
+void
+status_start(void)
+{
+	own_holder = &shared->holders[MyProc - ProcGlobal->allProcs];
+	*own_holder = (Holder) {0}; /* an earlier backend can have had this pid */
+	before_shmem_exit(on_exit_of_backend, 0);
 }
 
 /* Publish that a client keeps this backend. */
 void
 status_hold(Reason reason)
 {
-	Holder	   *own = status_own_holder();
-
 	if (reason != REASON_UNNAMED_STATEMENT) /* the Bind follows at once */
 		limits_enter();
-	if (own->pid != MyProcPid || own->reason != reason) /* other backends share the cache line */
+	if (own_holder->pid != MyProcPid || own_holder->reason != reason) /* other backends share the cache line */
 	{
-		own->reason = reason;
-		own->pid = MyProcPid;
+		own_holder->reason = reason;
+		own_holder->pid = MyProcPid;
 	}
 }
 
 void
 status_release(void)
 {
-	Holder	   *own = status_own_holder();
-
-	if (own->pid != 0 || own->counted_pid != 0)
-		own->pid = own->counted_pid = 0;
+	if (own_holder->pid != 0 || own_holder->counted_pid != 0)
+		own_holder->pid = own_holder->counted_pid = 0;
 }
 
 /* Return the pid of the backend with this number if a client keeps it, and otherwise 0. */

@@ -122,7 +122,7 @@ def test_a_fixed_pool_keeps_one_connection_and_names_the_drivers_options(rig):
     first.execute("SELECT 1", prepare=True)
     second.execute("LISTEN jobs")
     with pytest.raises(psycopg.errors.TooManyConnections) as refusal:
-        third.execute("SELECT 1", prepare=True)
+        rig.client().execute("SELECT 1", prepare=True)
     for line in pooling_note()[1:]:
         (option,) = re.findall(r"[\w:]+=\w+", line)
         assert option in refusal.value.diag.message_primary
@@ -167,4 +167,5 @@ def test_three_times_as_many_clients_as_connections_are_served_or_refused(rig):
     clients = [rig.client() for _ in range(3 * 77)]
     with ThreadPoolExecutor(len(clients)) as pool:
         assert sum(member.run(lambda: list(pool.map(prepares, clients)))) == 70
-        assert all(member.run(lambda: list(pool.map(lambda client: client.execute("SELECT 2"), clients))))
+        others = [rig.client() for _ in range(2 * 77)]
+        assert all(member.run(lambda: list(pool.map(lambda client: client.execute("SELECT 2"), others))))
