@@ -17,7 +17,7 @@ RECORDED = {file.stem for file in stable_names.RECORDS.iterdir()}
 FROZEN = [line.split() for line in (Path(__file__).parent / "frozen.sha256").read_text().splitlines()]
 NEVER_A_CODE = {"code postgresql.parameters_tuned", "code appliance.session_module"}
 """The scan took these names of settings for reason codes."""
-REMOVED = {"code host.pgbouncer_prepared", "code sessions.unsafe_use", "field RoutersSeen.protected"}
+REMOVED = {"code sessions.unsafe_use", "field RoutersSeen.protected"}
 """Each of these has an upgrade step in the changelog."""
 
 

@@ -31,12 +31,12 @@ _MAY_HAVE_SECRETS = {"postgresql", "standby_cluster"}
 """Their hidden values do not parse, and no protection of this check depends on them."""
 _POOLED_SESSIONS_SINCE = 5
 _KEEP_POOLING = "to keep pooling without protection, run `appliance config set pooled_sessions=off`"
-_SHARING_RELEASES = ("0.4.", "0.5.", "0.6.")
+_SHARING_RELEASES = ("0.4.", "0.5.", "0.6.", "0.7.0.dev0")
 _PINNED_PERCENT = 70
 """of max_connections, as in the session module's limits.c"""
 _CHOOSE = (
     "prepared statements will pin their clients, so turn off the drivers' statement caches with the options that"
-    f" `appliance dsn` prints for the port, and set {STATEMENTS} = 0, or keep sharing them with {STATEMENTS} = 200,"
+    " `appliance dsn` prints for the port;"
 )
 
 
@@ -124,7 +124,7 @@ def _crowded_routers(routers: Sequence[Document], postgresql: Document) -> Itera
     if (clients := sum(each["clients"] for each in old)) > most:
         detail = (
             f"the routers {', '.join(each['name'] for each in old)} have {clients} clients, and only {most} could be"
-            f" pinned; {_CHOOSE} in their local.ini, and upgrade these routers before the members"
+            f" pinned; {_CHOOSE} or keep sharing them with {STATEMENTS} = 200 in local.ini; then upgrade these routers"
         )
         yield Check("upgrade.choice", "", False, detail)
 
@@ -138,7 +138,8 @@ def _crowded_poolers(poolers: Mapping[str, _Pooler]) -> Iterator[Check]:
         if is_sharing and clients > most and not pooler.has_chosen_statements:
             detail = (
                 f"a pool of its PgBouncer has {clients} clients, and only {most} could be pinned;"
-                f" {_CHOOSE} in a new line at the end of its pgbouncer.ini"
+                f" {_CHOOSE} then add {STATEMENTS} = 0 at the end of its pgbouncer.ini, and restart it;"
+                " or add 200 there to keep sharing them"
             )
             yield Check("upgrade.choice", member, False, detail)
 

@@ -9,6 +9,7 @@ from typing import assert_never
 from appliance.node.routing.console import Console
 from appliance.node.routing.pgbouncer_updates import LISTS_VALID_DAYS, Update, update_for
 from appliance.node.routing.pgbouncer_version import Version, parse_version, why_untested
+from appliance.node.routing.sessions import STATEMENTS
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import HostCheck
 
@@ -33,6 +34,10 @@ def evaluate(banner: str, settings: Mapping[str, str], update: Update) -> Iterat
         return
     name, version = f"PgBouncer {found[0]}", tuple(map(int, found.groups()))
     yield from _untested(version)
+    if settings.get(STATEMENTS, "0") != "0" and settings.get("auth_type") != "hba":  # as 0.6.0 has printed it
+        detail = f"{name} shares prepared statements through an old pgbouncer.ini; they can fail after a migration"
+        remedy = "generate it again with `appliance config pgbouncer`, and restart PgBouncer"
+        yield HostCheck("host.pgbouncer_prepared", False, detail, remedy, advice=True)
     accepted = settings.get("ignore_startup_parameters", "") + settings.get("track_extra_parameters", "")
     if "extra_float_digits" not in accepted.lower():
         detail = f"{name} refuses clients that send extra_float_digits, such as PgJDBC"

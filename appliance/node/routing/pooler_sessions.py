@@ -39,6 +39,8 @@ class PoolerSessions:
         self.closed = ""
         """why its port is closed: the operator's settings would mix the clients' sessions"""
         self._has_own_reset_query = False
+        self._sharing: tuple[int, bool] | None = None
+        """the process that was checked last, and whether it shared prepared statements"""
 
     @property
     def entry_options(self) -> str:
@@ -59,6 +61,9 @@ class PoolerSessions:
         mode = "transaction" if is_pooled else "session"
         # After a mere reload, a connected client would go on without its session's state.
         self.needs_restart |= bool(self.connect_option) and mode != (self.pool_mode or running["pool_mode"])
+        sharing = (self._console.pid, is_pooled and running.get(STATEMENTS, "0") != "0")
+        self.needs_restart |= self._sharing == (sharing[0], not sharing[1])  # or without its statements
+        self._sharing = sharing
         self.pool_mode = mode
         if is_pooled:
             self.connect_option = sessions.connect_option(version, tracked, offered, self._pool_options(running))

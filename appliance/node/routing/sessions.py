@@ -34,8 +34,6 @@ RESET_SETTINGS = f"server_reset_query = {RESET_QUERY}\nserver_reset_query_always
 STATEMENTS = "max_prepared_statements"
 _MARKER = "appliance.pooler"
 _OPTION = "option:"
-_READ_ONLY = "SET default_transaction_read_only = on; SET appliance.read_only = on"
-"""The module enforces the second. The first only sets a default, for a server without it."""
 _REQUIRE_MODULE = "SET LOCAL exit_on_error = on; SHOW appliance.session_module"
 """The module defines this parameter when it takes the marker. A server that has lost the module thus serves no client.
 
@@ -173,9 +171,13 @@ def connect_option(
     return _as_option(f"SET {_MARKER} = '{' '.join([*words, *dict.fromkeys(names)])}'; {_REQUIRE_MODULE}")
 
 
-def read_only(option: str) -> str:
-    """Extend a result of `connect_option`, so that the primary refuses the writes of its connections."""
-    return option.replace("connect_query='", f"connect_query='{_READ_ONLY}; ", 1)
+def read_only(option: str, *, on_standby: bool) -> str:
+    """Extend a result of `connect_option`, so that its connections never write. A standby can be promoted.
+
+    The module enforces that. Without it, only the default is set.
+    """
+    default = "" if on_standby and marks(option) else "SET default_transaction_read_only = on; "
+    return option.replace("connect_query='", f"connect_query='{default}SET appliance.read_only = on; ", 1)
 
 
 def session_option(sessions: Sessions) -> str:

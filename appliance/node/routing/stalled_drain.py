@@ -1,6 +1,7 @@
 """Lift a pause for a moment if transactions are stuck behind it. Members and routers share this.
 
 A transaction that waits for a query on a second connection cannot end while the pause holds that query.
+PgBouncer lets all waiting clients in or none, so a long query among them can be cut.
 """
 
 import time
@@ -16,8 +17,10 @@ _OPEN_S = (0.06, 0.0, 0.02, 0.0, 0.04, 0.0)
 """The next pause can catch new transactions in the same way, so each attempt meets them at another point."""
 _MOST_ATTEMPTS = 2
 """for one transaction; it then waits for something else, and new ones would only prolong the drain"""
-_SHARE = 2 / 3
-"""of drain_timeout. The transactions that have begun meanwhile need the rest."""
+_PATIENCE_S = 1.0
+_FIRST_SHARE = 1 / 3
+_LAST_SHARE = 2 / 3
+"""of drain_timeout. Most idle transactions end by themselves before the first. Those that were let in need the rest."""
 
 
 class StalledDrain:
@@ -25,7 +28,8 @@ class StalledDrain:
 
     def __init__(self, control: Control, drain_timeout_s: float) -> None:
         self._control = control
-        self._until_s = time.monotonic() + drain_timeout_s * _SHARE
+        self._from_s = time.monotonic() + min(_PATIENCE_S, drain_timeout_s * _FIRST_SHARE)
+        self._until_s = time.monotonic() + drain_timeout_s * _LAST_SHARE
         self._queries = ""
         self._quiet_since_s = 0.0
         self._attempts = Counter[str]()
@@ -34,7 +38,7 @@ class StalledDrain:
 
     def step(self) -> None:
         """Call this often while PgBouncer is paused and has transactions. It is paused again afterwards."""
-        if time.monotonic() > self._until_s or not self._is_quiet():
+        if not self._from_s < time.monotonic() < self._until_s or not self._is_quiet():
             return
         stuck = self._stuck_backends()
         self._attempts.update(stuck)

@@ -41,7 +41,7 @@ SELECT (SELECT json_object_agg(name, setting) FROM pg_settings WHERE context <> 
   current_user, nullif(current_setting('app.tenant', true), ''),
   ARRAY(SELECT pg_listening_channels()),
   ARRAY(SELECT name FROM pg_cursors WHERE is_holdable),
-  ARRAY(SELECT name FROM pg_prepared_statements WHERE from_sql),
+  ARRAY(SELECT name FROM pg_prepared_statements),
   ARRAY(SELECT objid FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()),
   ARRAY(SELECT objid FROM pg_depend WHERE refclassid = 'pg_namespace'::regclass AND refobjid = pg_my_temp_schema())
 """
@@ -128,6 +128,6 @@ def pooled(suite, rig):
 
 
 def _expect_rotation(url):
-    with closing(psycopg.connect(url, autocommit=True)) as connection:
+    with closing(psycopg.connect(url, autocommit=True, prepare_threshold=None)) as connection:
         servers = [connection.execute("SELECT pg_backend_pid(), pg_sleep(0.01)").fetchone()[0] for _ in range(100)]
     assert sum(one != other for one, other in pairwise(servers)) > 50

@@ -1,7 +1,7 @@
 """The known differences between a pooled port and a direct connection.
 
 Each names the tests, statements and outputs that it explains, so a listed test is still compared everywhere else.
-A new cause also belongs in docs/explanation/pooled-sessions.md.
+A new cause also belongs in docs/reference/pooled-ports.md.
 """
 
 import re
@@ -34,7 +34,6 @@ _ADDED_LINES = {
     "the error of currval has a hint": "HINT:  A pooled connection can lose the value at the end of a transaction.*\n",
 }
 _FRESH_PLAN = "a function is compiled and planned again, so an error about its stale plan does not occur"
-_SHARED_STATEMENTS = "pg_prepared_statements lists the statements of the server connection"
 _USED_BACKEND = "other clients have used the server connection before"
 _STALE_PLAN = "does not match that when preparing the plan|row type of datum tuple was altered"
 
@@ -42,8 +41,6 @@ REGRESSION = (
     Difference(_FRESH_PLAN, "plpgsql_cache|plpgsql_record|rowtypes_alter", direct=_STALE_PLAN, pooled=_NO_ERROR),
     Difference(_FRESH_PLAN, "rowtypes_alter", r"SELECT \* FROM rta_tab", r"\(1 row\)", r"\(2 rows\)"),
     Difference(_FRESH_PLAN, "plpgsql_record", "sillyaddtwo", *['ERROR:  type "mutable2" does not exist'] * 2),
-    Difference(_SHARED_STATEMENTS, ".*", "(?i)FROM pg_prepared_statements", pooled="PGBOUNCER_"),
-    Difference(_SHARED_STATEMENTS, "sysviews", r"count\(\*\) = 0 as ok from pg_prepared_statements", pooled=_NO_ERROR),
     Difference(_USED_BACKEND, "guc", "SET plpgsql.extra_foo_warnings", pooled='"plpgsql" is a reserved prefix'),
     Difference(_USED_BACKEND, "guc", "LOAD 'plpgsql'", direct="is now a reserved prefix", pooled=r"\A\Z"),
     Difference(_USED_BACKEND, "temp", "PREPARE TRANSACTION 'twophase_search'", "temporary objects", r"\A\Z"),
@@ -58,13 +55,14 @@ REGRESSION = (
         "a login trigger fires for server connections, not clients", "event_trigger_login", r"\\c\n|user_logins"
     ),
     Difference(
-        "PgBouncer disconnects a client that binds an unknown statement",
-        "psql",
-        direct="ERROR:  prepared statement .* does not exist",
-        pooled="FATAL:  prepared statement did not exist",
+        "each server connection reports its statistics by itself",
+        "stats",
+        r"pg_stat_|pg_statio_",
+        pooled=_NO_ERROR,
+        only_in=r"\b(\d+|t|f)\b| +",
     ),
-    Difference("each server connection reports its statistics by itself", "stats", pooled=_NO_ERROR),
 )
+_INVENTED_PID = "the process ID that a driver gets at login is PgBouncer's invention"
 DRIVER = (
     Difference(
         "a protocol trace can show the pin's message after ReadyForQuery",
@@ -72,22 +70,16 @@ DRIVER = (
         pooled="assert 'B' == 'F'",
     ),
     Difference(
-        "the process ID that a driver gets at login is PgBouncer's invention",
-        r"test_connection\.test_(broken|right_exception_on_server_disconnect)"
-        r"|test_(connection|transaction)\.test_context_inerror_rollback_no_clobber.*"
-        r"|test_notify\.test_notify_handlers",
-        pooled="DID NOT RAISE|assert 0 == 1|backend_pid",
+        _INVENTED_PID,
+        r"test_connection\.test_(broken|right_exception_on_server_disconnect)",
+        pooled=r"DID NOT RAISE <class 'psycopg\.(OperationalError|errors\.AdminShutdown)'>",
     ),
     Difference(
-        _SHARED_STATEMENTS,
-        r"test_prepared\..*|test_pipeline\.test_(auto_prepare|prepared)",
-        pooled=r"^failed: (AssertionError: )?assert ",
+        _INVENTED_PID,
+        r"test_(connection|transaction)\.test_context_inerror_rollback_no_clobber(\[asyncio-pipeline=o(n|ff)\])?",
+        pooled=r"assert 0 == 1\n.*where 0 = len\(\[\]\)",
     ),
-    Difference(
-        "Bind reads the values of a shared statement with the types that it had before a schema change",
-        r"test_prepared\.test_change_type.*",
-        pooled="FeatureNotSupported: cached plan must not change parameter types",
-    ),
+    Difference(_INVENTED_PID, r"test_notify\.test_notify_handlers", pooled=r"\.pid\n.*\.backend_pid"),
 )
 
 

@@ -35,6 +35,8 @@ class Application(ABC):
     """The connections that stay pinned while it is idle."""
     QUERIES_AFTER_COMMIT = False
     """Whether `store` runs more transactions after the one that writes, so that it can fail with its text stored."""
+    WRITES_UNLOGGED = False
+    """Whether `store` writes to an unlogged table, so that a switchover ends its pooled connections."""
     NESTS_CONNECTIONS = False
     """Whether `store` uses a second connection within a transaction. A switchover holds that one, so both wait."""
 

@@ -226,6 +226,7 @@ class Synapse(Application):
     """Sends messages to a room, through psycopg2."""
 
     WIDENED = ("event_json", "format_version", "bigint")
+    WRITES_UNLOGGED = True  # its locks
     STORED = """
         SELECT json::jsonb #>> '{content,key}', json::jsonb #>> '{content,body}'
         FROM events JOIN event_json USING (event_id) WHERE type = 'm.room.message'

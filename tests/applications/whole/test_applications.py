@@ -111,7 +111,7 @@ def deployment(kind):
 def test_an_application_keeps_its_data_through_a_deployment(cluster, router, route, kind, record_property):
     role, _pgbouncer = ROUTES[route]
     is_pooled = role != "session"
-    is_kept = not is_pooled or "prepare" in kind.PINS
+    is_kept = not is_pooled or "prepare" in kind.PINS or kind.WRITES_UNLOGGED
     database = f"{kind.__name__.lower()}_{route}"
     old = cluster.wait_whole()
     # Synapse requires the locale C.

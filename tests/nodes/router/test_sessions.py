@@ -15,7 +15,7 @@ from tests.harness import session_judge
 from tests.harness.cluster import HEAL_LIMIT_S, Cluster
 from tests.harness.operating import configured, do
 from tests.harness.places import free_ports
-from tests.harness.router import ENDPOINTS, Clients, Router, address, current_pgbouncer, invite
+from tests.harness.router import ENDPOINTS, READ, Clients, Router, address, current_pgbouncer, invite
 from tests.harness.session_judge import judge, script
 from tests.postgres.instance.bouncer import Bouncer
 from tests.suite.debian import stable_pgbouncer
@@ -57,6 +57,13 @@ def pooler(cluster):
 
 def notices(cluster):
     return {each["code"]: each["message"] for each in cluster.primary().view()["notices"]}
+
+
+def test_an_invitation_turns_on_the_feedback_of_the_standbys(own, router):
+    def values():
+        return {node.order("SHOW hot_standby_feedback")[0][0] for node in own.standbys()}
+
+    own.wait_until(lambda: values() == {"on"}, 30, "it is on")
 
 
 @pytest.mark.parametrize("port", ["writes", "member"])
@@ -126,6 +133,16 @@ def test_updates_and_vacuum_neither_cancel_a_report_nor_hold_up_other_readers(ow
         assert report.execute("SELECT max(round) FROM figures").fetchone() == (0,)
         assert report.execute("SHOW idle_in_transaction_session_timeout").fetchone() == ("10min",)
     assert primary.sql("SHOW idle_in_transaction_session_timeout") == [("0",)]
+
+
+def test_a_pinned_reader_cannot_write_after_its_standby_was_promoted(own, router):
+    own.wait_whole()
+    own.wait_until(lambda: router.server("reads") != router.server(), 30, "reads go to a standby")
+    with router.connect("reads") as reader:
+        ((place,),) = reader.execute(READ, prepare=True)
+        do(own.primary(), "switchover", "--to", next(node.name for node in own if address(node) == place))
+        with pytest.raises((psycopg.errors.ReadOnlySqlTransaction, psycopg.OperationalError)):
+            reader.execute("INSERT INTO written DEFAULT VALUES")
 
 
 def test_a_switchover_ends_the_client_that_has_filled_an_unlogged_table(own, router):

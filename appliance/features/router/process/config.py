@@ -137,8 +137,8 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
         else None
     )
     connect_option = sessions.connect_option(process.version, process.tracked, route.sessions, pool)
-    if name == READS and not route.on_standby:
-        connect_option = sessions.read_only(connect_option)
+    if name == READS:
+        connect_option = sessions.read_only(connect_option, on_standby=route.on_standby)
     by_role = pools.limits.by_role
     named = [role for role in by_role if _NAMEABLE_ROLE.fullmatch(role)]
     text = _TEMPLATE.format(
@@ -177,6 +177,12 @@ def limit_commands(process: Process, pools: Pools, own: str) -> list[str]:
     return [f"SET {key} = {value}" for key, value in wanted.items() if setting_in(own, key) is None]
 
 
+def log_name(own: str) -> str:
+    """Return the operator's logfile if the router can read it back. Only the log shows refused logins."""
+    name = setting_in(own, "logfile") or LOG
+    return LOG if name.startswith(("/dev/", "/proc/")) else name
+
+
 def _sizes_pools(own: str) -> bool:
     return not any(setting_in(own, key) for key in ("max_user_connections", "default_pool_size"))
 
@@ -189,7 +195,7 @@ def _role_limit(count: int, own: str) -> str:
 def _overriding_settings(route: Route, process: Process, pools: Pools, own: str) -> str:
     """Return the lines that follow those of local.ini."""
     text = sessions.tracking_line(process.tracked)
-    if setting_in(own, "logfile") == "":  # only the log shows refused logins
+    if log_name(own) == LOG:
         text += f"logfile = {LOG}\n"
     sizes_pools = _sizes_pools(own)
     if pools.closes_idle and sizes_pools:

@@ -190,7 +190,7 @@ class Endpoint:
             if not control.paused and (route.draining or (self.name == READS and is_orderly)):
                 self._stop_logins()
             self._pause(route, left_s)
-        log = self._directory / (setting_in(own, "logfile") or LOG)
+        log = self._directory / config.log_name(own)
         self._refusals.observe(time.monotonic(), log, self._old_logins.roles, is_changing_server=moves or left_s > 0)
         drains_sessions = not self._process.is_pooled and left_s > 0 and route.server in route.draining
         if not drains_sessions:

@@ -13,10 +13,10 @@ _PERSISTS_S = 3.0
 _TAIL_BYTES = 1 << 16
 _REFUSAL = re.compile(
     r"(?m)^[^\[]*\[\d+\] WARNING (?:server login failed: (?P<error>.*)"
-    r"|C-\S+ \S+ pooler error: (?P<cached>server login has been failing.*|pgbouncer cannot connect to server"
+    r"|C-\S+ \S+ pooler error: (?P<cached>server login (?:has been failing|failed).*|pgbouncer cannot connect to server"
     r"|no more connections allowed.*))"
 )
-_WRONG_NAME = re.compile(r'database ".*" does not exist|permission denied for database')
+_WRONG_NAME = re.compile(r'database ".*" (?:does not exist|is not currently accepting)|permission denied for database')
 """One client's mistake is no problem of the router. The log has no SQLSTATE."""
 
 
@@ -28,7 +28,7 @@ class Refusals:
         """the log, and its size at the last check"""
         self.reason = ""
         self.persists = False
-        """logins have failed for seconds, and none has succeeded meanwhile"""
+        """logins have failed for seconds, and no client is served"""
         self._first_s = 0.0
         self._until_s = 0.0
         self._servers: set[tuple[str, str]] = set()
@@ -51,9 +51,9 @@ class Refusals:
             self._first_s = self._first_s if self.reason else now_s
             errors = [each["error"] for each in found if each["error"]]
             self.reason = errors[-1] if errors else self.reason or found[-1]["cached"]
-            self.persists = now_s - self._first_s >= _PERSISTS_S
             self._until_s = now_s + _LASTS_S
             self._servers = self._logged_in()
+            self.persists = now_s - self._first_s >= _PERSISTS_S and not self._servers
 
     def _logged_in(self) -> set[tuple[str, str]]:
         return {(row["ptr"], row["connect_time"]) for row in self._console.servers() if row["state"] != "new"}

@@ -112,16 +112,6 @@ is_own_setting(const char *name)
 	return strchr(name, '.') && (!GetConfigOption(name, true, false) || GetConfigOptionFlags(name, true) & GUC_CUSTOM_PLACEHOLDER);
 }
 
-/* Only the commit shows which setting the function has changed. */
-void
-caches_note_set_config(void)
-{
-	has_changed_own_setting = true;
-	if (has_used_immutable_function)
-		caches_outdate();
-	drop_compiled_functions(ON_SEARCH_PATH);
-}
-
 /* The name is NULL for all settings. */
 void
 caches_note_setting(const char *name)

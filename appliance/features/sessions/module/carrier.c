@@ -339,7 +339,6 @@ carrier_before_commit(void)
 {
 	List	   *changed = settings_changed();
 
-	needs_report |= is_pooled() && losses_before_commit();
 	if (in_handover || (is_unused && changed != NIL))
 		take_over(changed);
 	else if (changed != NIL && mode != DEDICATED)
@@ -420,7 +419,7 @@ carrier_answers_pooler(void)
 void
 carrier_report(bool pins)
 {
-	needs_report |= pins != is_pinned;
+	needs_report |= pins != is_pinned || losses_need_report();
 	is_pinned = pins;
 	if (needs_report || !is_announced)
 		send_reports();

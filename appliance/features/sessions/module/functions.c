@@ -36,7 +36,7 @@ functions_check_builtin(Oid function)
 			pins_admit(REASON_ADVISORY_LOCK);
 			break;
 		case F_SET_CONFIG:
-			caches_note_set_config();
+			caches_outdate();	/* its argument is not known yet */
 			break;
 		case F_CURRVAL:
 		case F_LASTVAL:

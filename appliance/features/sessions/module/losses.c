@@ -17,8 +17,8 @@
 #define STAMP_MARK ",s"			/* of revision 3, for a client with statements that its pooler has shared */
 
 static uint32 known_loss;
-static uint32 needed_server;	/* it alone has some of the client's writes; 0: there are none */
-static bool has_written_unlogged;
+static uint32 needed_server;	/* it alone has some of the client's data; 0: there are none */
+static uint32 reported_server;
 static const char *lost;		/* why the present client must not go on */
 
 static uint32
@@ -41,7 +41,7 @@ losses_receive(const char *piece)
 	if (last_loss != 0 && last_loss != known_loss)
 		lost = "A restore or a failover may have undone commits.";
 	else if (needed_server != 0 && needed_server != shared->server)
-		lost = "The client has written to an unlogged table, or has committed with a lowered synchronous_commit.";
+		lost = "The client has used an unlogged table, or has committed with a lowered synchronous_commit.";
 	else if (strstr(piece, STAMP_MARK) != NULL)
 		lost = "The client's prepared statements were on the earlier server.";
 	else
@@ -51,6 +51,7 @@ losses_receive(const char *piece)
 const char *
 losses_marks(void)
 {
+	reported_server = needed_server;
 	return psprintf(needed_server ? LOSS_MARK "%x" SERVER_MARK "%x" : LOSS_MARK "%x", known_loss, needed_server);
 }
 
@@ -64,10 +65,18 @@ losses_check(void)
 				errdetail("%s", lost), errhint("Connect again. The present statement has not run."));
 }
 
-static void
-note_write(Oid relation)
+bool
+losses_need_report(void)
 {
-	has_written_unlogged |= OidIsValid(relation) && get_rel_persistence(relation) == RELPERSISTENCE_UNLOGGED;
+	return needed_server != reported_server;
+}
+
+/* A read counts too, because another connection of the application may have filled the table. */
+static void
+note_use(Oid relation)
+{
+	if (OidIsValid(relation) && get_rel_persistence(relation) == RELPERSISTENCE_UNLOGGED)
+		needed_server = shared->server;
 }
 
 /* Call this at the end of each query, also of those in functions and triggers. */
@@ -77,41 +86,38 @@ losses_note_query(QueryDesc *query)
 	ListCell   *cell;
 
 	foreach(cell, query->plannedstmt->rtable)
-		if (((RangeTblEntry *) lfirst(cell))->rellockmode >= RowExclusiveLock)
-			note_write(((RangeTblEntry *) lfirst(cell))->relid);
+		note_use(((RangeTblEntry *) lfirst(cell))->relid);
 	foreach(cell, query->estate->es_tuple_routing_result_relations)
-		note_write(RelationGetRelid(((ResultRelInfo *) lfirst(cell))->ri_RelationDesc));
+		note_use(RelationGetRelid(((ResultRelInfo *) lfirst(cell))->ri_RelationDesc));
 }
 
-/* Call this before a statement that can fill a table without a query. */
 void
 losses_note_utility(Node *statement)
 {
+	RangeVar   *copied = IsA(statement, CopyStmt) ? ((CopyStmt *) statement)->relation : NULL;
+	Oid			table = copied ? RangeVarGetRelid(copied, NoLock, true) : InvalidOid;
 	ListCell   *cell;
 
-	if (IsA(statement, CopyStmt) && ((CopyStmt *) statement)->is_from)
-	{
-		Oid			table = RangeVarGetRelid(((CopyStmt *) statement)->relation, NoLock, true);
-
-		foreach(cell, OidIsValid(table) ? find_all_inheritors(table, NoLock, NULL) : NIL)
-			note_write(lfirst_oid(cell));
-	}
-	else if (IsA(statement, CreateTableAsStmt))
-		has_written_unlogged |= ((CreateTableAsStmt *) statement)->into->rel->relpersistence == RELPERSISTENCE_UNLOGGED;
-	else if (IsA(statement, AlterTableStmt))
-		foreach(cell, ((AlterTableStmt *) statement)->cmds)
-			has_written_unlogged |= ((AlterTableCmd *) lfirst(cell))->subtype == AT_SetUnLogged;
+	foreach(cell, OidIsValid(table) ? find_all_inheritors(table, NoLock, NULL) : NIL)
+		note_use(lfirst_oid(cell));
 }
 
-/* Return whether the marks have changed. */
-bool
+/* The catalog does not show it yet. SET UNLOGGED creates one too. */
+void
+losses_note_new_relation(Oid relation)
+{
+	Relation	opened = RelationIdGetRelation(relation);
+
+	if (opened == NULL)
+		return;
+	if (opened->rd_rel->relpersistence == RELPERSISTENCE_UNLOGGED)
+		needed_server = shared->server;
+	RelationClose(opened);
+}
+
+void
 losses_before_commit(void)
 {
-	bool		is_unsafe = has_written_unlogged || synchronous_commit < SYNCHRONOUS_COMMIT_REMOTE_WRITE;
-
-	has_written_unlogged = false;
-	if (needed_server != 0 || !is_unsafe || !TransactionIdIsValid(GetTopTransactionIdIfAny()))
-		return false;
-	needed_server = shared->server;
-	return true;
+	if (synchronous_commit < SYNCHRONOUS_COMMIT_REMOTE_WRITE && TransactionIdIsValid(GetTopTransactionIdIfAny()))
+		needed_server = shared->server;
 }

@@ -6,6 +6,7 @@
 #include <sys/random.h>
 
 #include "catalog/objectaccess.h"
+#include "catalog/pg_class.h"
 #include "catalog/pg_proc.h"
 #include "commands/prepare.h"
 #include "executor/executor.h"
@@ -14,6 +15,7 @@
 #include "storage/ipc.h"
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
+#include "utils/fmgroids.h"
 
 #define MARKER "appliance.pooler"
 #define DRAINABLE "appliance.drainable"
@@ -37,7 +39,12 @@ on_object(ObjectAccessType access, Oid class, Oid object, int column, void *argu
 {
 	if (next_object_hook)
 		next_object_hook(access, class, object, column, argument);
-	if (access == OAT_FUNCTION_EXECUTE)
+	XactReadOnly |= is_read_only;	/* a procedure can have begun another transaction */
+	if (access == OAT_FUNCTION_EXECUTE && is_read_only && object == F_PG_NOTIFY)
+		PreventCommandIfReadOnly("pg_notify()");
+	else if (access == OAT_POST_CREATE && class == RelationRelationId)
+		losses_note_new_relation(object);
+	else if (access == OAT_FUNCTION_EXECUTE)
 		functions_check_builtin(object);
 	else if (access == OAT_POST_CREATE && class == ProcedureRelationId)
 		last_created_function = object;
@@ -96,6 +103,8 @@ on_transaction(XactEvent event, void *unused)
 			return;
 		if (is_pooled() && event == XACT_EVENT_PRE_COMMIT)
 			pins_before_commit();
+		if (is_pooled())
+			losses_before_commit();
 		carrier_before_commit();
 		return;
 	}
@@ -228,6 +237,8 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityCo
 	if (context == PROCESS_UTILITY_TOPLEVEL && take_order(plan, text))
 		return;
 	before_statement();
+	if (is_read_only && (kind == T_NotifyStmt || kind == T_VacuumStmt))	/* a standby refuses these too */
+		PreventCommandIfReadOnly(CreateCommandName(statement));
 	if (is_pooled())
 		before_pooled_utility(statement);
 	next_utility_hook(plan, text, read_only, context, parameters, environment, receiver, completion);

@@ -94,7 +94,6 @@ extern Shared *shared;
 extern void caches_start(void);
 extern void caches_outdate(void);
 extern void caches_note_setting(const char *name);
-extern void caches_note_set_config(void);
 extern void caches_note_function(HeapTuple function, bool is_called);
 extern void caches_note_new_function(Oid function);
 extern void caches_release(void);
@@ -138,7 +137,9 @@ extern const char *losses_marks(void);
 extern void losses_check(void);
 extern void losses_note_query(QueryDesc *query);
 extern void losses_note_utility(Node *statement);
-extern bool losses_before_commit(void);
+extern void losses_note_new_relation(Oid relation);
+extern void losses_before_commit(void);
+extern bool losses_need_report(void);
 
 /* pins.c */
 extern void pins_start(void);

@@ -10,6 +10,7 @@ from appliance.ha.agent.upstream import source
 from appliance.ha.model.observation import Alert, Observation, Pending
 from appliance.ha.model.storage import may_hang
 from appliance.node.instance.manager import LocalPostgres
+from appliance.node.routing.server_settings import last_loss
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.util.errors import SettingsError
 
@@ -56,6 +57,8 @@ class SettingsWatch:
             self._local.desired.conditions.fetches_wal and state.appointment,
             self._local.installation.logical.inputs,
             state.logical_slots,
+            state.router_tokens,
+            last_loss(state),
             state.adoption,
             state.backups.stanza,
             state.joint,

@@ -59,10 +59,26 @@ def test_settings_that_no_plan_can_contain_keep_the_plans(rig):
     )
     _, first = (rows(client, "SELECT planned()") for _ in range(2))  # the first follows a change of the schema
     client.execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SET LOCAL lock_timeout = '1s'")
-    client.execute("SET LOCAL app.tenant = 1; SELECT set_config('app.user', '2', true)")
+    client.execute("SET LOCAL app.tenant = 1")
     assert rows(client, "SELECT planned()") == first
     client.execute("SELECT set_config('TimeZone', 'Asia/Tokyo', true)")
     assert rows(client, "SELECT planned()") != first
+
+
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
+@pytest.mark.parametrize(
+    "change", ["SET LOCAL DateStyle = 'ISO, DMY'", "SELECT set_config('DateStyle', 'ISO, DMY', true)"]
+)
+def test_a_setting_of_one_transaction_reaches_its_own_functions_only(rig, change, end):
+    rig.client().execute(
+        "CREATE FUNCTION day() RETURNS int LANGUAGE plpgsql AS $$BEGIN RETURN extract(day FROM date '01/02/2020'); END$$"
+    )
+    one, other = rig.client(), rig.client()
+    for _ in range(2):
+        assert rows(other, "SELECT day()") == [(2,)]
+        one.execute(f"BEGIN; {change}")
+        assert rows(one, "SELECT day()") == [(1,)]
+        one.execute(end)
 
 
 def test_a_function_uses_a_new_table_that_hides_another_and_the_present_meaning_of_a_label(rig):

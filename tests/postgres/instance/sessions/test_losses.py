@@ -18,6 +18,8 @@ LOSING = (
     "INSERT INTO parted VALUES (1)",
     "WITH moved AS (INSERT INTO parted VALUES (1)) SELECT",
     "SELECT fill()",
+    "TABLE staging",
+    "EXPLAIN ANALYZE CREATE UNLOGGED TABLE explained AS SELECT 1",
     "COPY staging FROM STDIN",
     "COPY parted FROM STDIN",
     "CREATE UNLOGGED TABLE copied AS SELECT 1",
@@ -26,7 +28,7 @@ LOSING = (
     "SET LOCAL synchronous_commit = off; INSERT INTO logged VALUES (1)",
     "SET LOCAL synchronous_commit = local; INSERT INTO logged VALUES (1)",
 )
-KEEPING = ("INSERT INTO logged VALUES (1)", "COPY logged FROM STDIN", "TABLE staging", "SET synchronous_commit = off")
+KEEPING = ("INSERT INTO logged VALUES (1)", "COPY logged FROM STDIN", "TABLE logged", "SET synchronous_commit = off")
 
 
 def run(client, statement):

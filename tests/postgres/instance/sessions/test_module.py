@@ -1,6 +1,7 @@
 """What the session module refuses, and how it fails."""
 
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import psycopg
@@ -181,7 +182,7 @@ def test_a_client_of_an_earlier_password_is_disconnected_if_no_server_connection
     assert [value(each, "SELECT 1") for each in (rig.client(password="new"), later)] == [1, 1]
 
 
-@pytest.mark.parametrize("own", ["", "logfile = ../own.log", "logfile ="])
+@pytest.mark.parametrize("own", ["", "logfile = ../own.log", "logfile =", "logfile = /dev/null"])
 def test_a_port_whose_logins_keep_failing_is_blocked_wherever_its_log_is(rig, own):
     def is_blocked():
         with pytest.raises(psycopg.OperationalError):
@@ -194,6 +195,17 @@ def test_a_port_whose_logins_keep_failing_is_blocked_wherever_its_log_is(rig, ow
     assert "too many connections" in rig.endpoint().refusal
 
 
+def test_a_port_whose_authentication_gives_no_key_is_blocked(rig):
+    def is_blocked():
+        with suppress(psycopg.OperationalError):
+            rig.client(connect_timeout=2)
+        return rig.endpoint().is_blocked
+
+    Path(rig.options.directory, "hba").write_text("host all all 127.0.0.1/32 trust\nlocal all all trust\n")
+    Path(rig.options.directory, "local.ini").write_text("auth_type = hba\nauth_hba_file = ../hba\n")
+    wait_until(is_blocked, 30, "it is reported")
+
+
 def test_the_read_port_refuses_writes_on_the_primary(rig):
     rig.administer("CREATE TABLE notes (id serial); ALTER TABLE notes OWNER TO app")
     for statement in (
@@ -202,6 +214,9 @@ def test_the_read_port_refuses_writes_on_the_primary(rig):
         "BEGIN READ WRITE; TRUNCATE notes; COMMIT",
         "RESET ALL; COMMIT; SELECT nextval('notes_id_seq')",
         "SELECT lo_create(0)",
+        "NOTIFY news",
+        "SELECT pg_notify('news', '')",
+        "VACUUM notes",
     ):
         with pytest.raises(errors.ReadOnlySqlTransaction):
             rig.client("reads").execute(statement)

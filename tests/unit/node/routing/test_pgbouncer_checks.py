@@ -87,6 +87,20 @@ def test_a_router_is_checked_by_its_report(version, update, failed):
     assert codes == [f"host.pgbouncer_{name}" for name in failed]
 
 
+@pytest.mark.parametrize(
+    ("version", "settings", "remedies"),
+    [
+        ("1.18.0", {}, []),  # it gives each client its own connection
+        ("1.24.0", {"max_prepared_statements": "0"}, []),
+        ("1.24.0", {"max_prepared_statements": "200"}, ["generate"]),
+        ("1.24.0", {"max_prepared_statements": "200", "auth_type": "hba"}, []),
+    ],
+)
+def test_prepared_statements(version, settings, remedies):
+    checks = evaluate(f"PgBouncer {version}", settings, Update.NONE)
+    assert [check.remedy.split()[0] for check in checks if check.code == "host.pgbouncer_prepared"] == remedies
+
+
 def test_an_unknown_version_does_not_pass(tmp_path):
     for (check,) in (pgbouncer_checks(tmp_path, 6432), evaluate("something else", {}, Update.NONE)):
         assert not check.ok

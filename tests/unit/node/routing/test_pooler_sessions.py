@@ -13,6 +13,8 @@ PROTECTED = Sessions("report", has_module=True)
 class Pgbouncer:
     """Answers like one that runs with the given main file, which includes the node's files."""
 
+    pid = 1
+
     def __init__(self, directory, *, mode="", entries="", user_mode="", version="1.24.1"):
         self.listen, self.databases, self.main = (directory / name for name in ("listen", "databases", "main"))
         self.listen.write_text(f"listen_addr = *\n{sessions.tracking_line(ALL)}")
@@ -128,3 +130,13 @@ def test_a_change_of_the_sharing_restarts_pgbouncer(tmp_path):
     pgbouncer = Pgbouncer(tmp_path)
     pgbouncer.listen.write_text(f"{pgbouncer.listen.read_text()}max_prepared_statements = 200\n")
     assert pgbouncer.choose(PROTECTED).needs_restart
+
+
+def test_a_reload_that_ends_the_sharing_restarts_pgbouncer(tmp_path):
+    pgbouncer = Pgbouncer(tmp_path)
+    pgbouncer.settings()["max_prepared_statements"] = "200"
+    chosen = pgbouncer.choose(PROTECTED)
+    assert not chosen.needs_restart
+    pgbouncer.settings()["max_prepared_statements"] = "0"
+    chosen.choose(PROTECTED)
+    assert chosen.needs_restart
