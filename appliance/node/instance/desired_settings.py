@@ -23,7 +23,7 @@ from appliance.node.instance.archive_settings import archive_parameters, replay_
 from appliance.node.instance.citus_access import Access
 from appliance.node.instance.connections import Connections
 from appliance.node.instance.installation import Installation
-from appliance.node.routing.server_settings import last_loss, read_defaults
+from appliance.node.instance.pooler_settings import last_loss, read_defaults
 from appliance.postgres.client import local_confirmer
 from appliance.postgres.config.check_values import check_values
 from appliance.postgres.config.settings import (

@@ -10,7 +10,7 @@ from appliance.ha.agent.upstream import source
 from appliance.ha.model.observation import Alert, Observation, Pending
 from appliance.ha.model.storage import may_hang
 from appliance.node.instance.manager import LocalPostgres
-from appliance.node.routing.server_settings import last_loss
+from appliance.node.instance.pooler_settings import last_loss
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.util.errors import SettingsError
 

@@ -71,7 +71,8 @@ def test_settings_that_no_plan_can_contain_keep_the_plans(rig):
 )
 def test_a_setting_of_one_transaction_reaches_its_own_functions_only(rig, change, end):
     rig.client().execute(
-        "CREATE FUNCTION day() RETURNS int LANGUAGE plpgsql AS $$BEGIN RETURN extract(day FROM date '01/02/2020'); END$$"
+        "CREATE FUNCTION day() RETURNS int LANGUAGE plpgsql"
+        " AS $$BEGIN RETURN extract(day FROM date '01/02/2020'); END$$"
     )
     one, other = rig.client(), rig.client()
     for _ in range(2):
