@@ -36,7 +36,7 @@ def evaluate(banner: str, settings: Mapping[str, str], update: Update) -> Iterat
     yield from _untested(version)
     if settings.get(STATEMENTS, "0") != "0" and settings.get("auth_type") != "hba":  # as 0.6.0 has printed it
         detail = f"{name} shares prepared statements through an old pgbouncer.ini; they can fail after a migration"
-        remedy = "generate it again with `appliance config pgbouncer`, and restart PgBouncer"
+        remedy = "generate it again with `appliance config pgbouncer`, add your own lines, and restart PgBouncer"
         yield HostCheck("host.pgbouncer_prepared", False, detail, remedy, advice=True)
     accepted = settings.get("ignore_startup_parameters", "") + settings.get("track_extra_parameters", "")
     if "extra_float_digits" not in accepted.lower():

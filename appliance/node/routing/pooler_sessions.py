@@ -63,7 +63,7 @@ class PoolerSessions:
         self.needs_restart |= bool(self.connect_option) and mode != (self.pool_mode or running["pool_mode"])
         sharing = (self._console.pid, is_pooled and running.get(STATEMENTS, "0") != "0")
         self.needs_restart |= self._sharing == (sharing[0], not sharing[1])  # or without its statements
-        self._sharing = sharing
+        self._sharing = None if self.needs_restart else sharing
         self.pool_mode = mode
         if is_pooled:
             self.connect_option = sessions.connect_option(version, tracked, offered, self._pool_options(running))

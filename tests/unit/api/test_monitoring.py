@@ -78,7 +78,7 @@ def test_the_router_alerts_select_only_lost_or_failing_routers(count, selector):
 
 def without_session_module():
     seen = with_routers()
-    return replace(seen, report=replace(seen.report, session_module=SessionModuleSeen(False, "", 0, ())))
+    return replace(seen, report=replace(seen.report, session_module=SessionModuleSeen()))
 
 
 def test_the_alert_on_pooled_sessions_selects_a_member_with_routers_and_without_the_module():

@@ -120,5 +120,5 @@ def test_a_lost_pin_in_a_servers_log_is_a_violation():
 
 
 def test_an_unnamed_statement_that_the_module_has_expired_is_a_violation():
-    assert state_checks.LOST_UNNAMED in (REPOSITORY / "appliance/features/sessions/module/unnamed.c").read_text()
+    assert state_checks.LOST_UNNAMED in (REPOSITORY / "appliance/features/sessions/module/statements.c").read_text()
     assert list(check_error("0A000", f"{state_checks.LOST_UNNAMED} on a pooled connection"))

@@ -30,6 +30,7 @@ EXCEPTIONS = {
     # Keys, names, and the header of a file.
     "cli/handlers/dsn_sites.py": {"# The CAs of two linked sites, for clients. Never use this file as tls.ca.\n"},
     "features/declared/service.py": {"roles and databases"},
+    "features/sessions/service.py": {"pool_full"},
     "features/withdrawals/journal.py": {"EARLIER EXPIRY", "NEW PASSWORD"},
     "features/withdrawals/rules.py": {"ADMIN OPTION"},
     "node/membership/join_client.py": {"join.incomplete"},

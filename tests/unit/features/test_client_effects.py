@@ -73,7 +73,8 @@ def test_pgbouncers_clients_wait_without_its_timeout_until_an_upgrade_has_ended(
         return [call.args for call in console.method_calls if call[0] == "run"]
 
     unlimited = "SET query_wait_timeout = 0"
-    assert (bouncer.pause(4, 60.0), sent()) == ("", [(unlimited,), ("PAUSE",)])
+    assert (bouncer.pause(4, 60.0), sent()) == ("", [(unlimited,), ("SHOW VERSION",)])
+    console.start.assert_called_once_with("PAUSE")
     bouncer.follow(Destination(5, "127.0.0.1:5432", sessions=Sessions()))
     bouncer.look()
     assert (("RELOAD", unlimited) in sent(), ("RELOAD",) in sent()) == (True, False)

@@ -5,12 +5,14 @@ import ssl
 from contextlib import suppress
 from pathlib import Path
 
+from appliance.node.routing.sessions import STATEMENTS
 from appliance.postgres.util.files import write_atomically
 
 LOCAL = "local.ini"
 _SETTING = re.compile(r"(\w+)\s*=[ -~\xa0-\U0010ffff]*")
 _FILES = re.compile(r"(?m)^\w+_file *= *(.+)")
 _MANAGED = re.compile(r"listen_(addr|port)|unix_socket_dir|auth_file|pool_mode|stats_period|conffile|pidfile|user")
+_COUNT = re.compile(r" *(0|[1-9][0-9]{0,5})")
 _WITHOUT_KEY = re.compile(r"(?i)auth_type *= *(any|trust|plain|cert)")
 
 
@@ -24,6 +26,8 @@ def parse(text: str) -> str:
             raise ValueError(f"line {number} is not NAME = VALUE")
         if _MANAGED.fullmatch(found[1]):
             raise ValueError(f"line {number}: the router sets {found[1]} itself")
+        if found[1] == STATEMENTS and not _COUNT.fullmatch(line.partition("=")[2]):  # a change restarts PgBouncer
+            raise ValueError(f"line {number}: {STATEMENTS} must be a plain number")
         if _WITHOUT_KEY.fullmatch(line):
             raise ValueError(f"line {number}: with this auth_type, PgBouncer gets no SCRAM key to log in with")
         lines.append(f"{line}\n")

@@ -14,7 +14,7 @@ _TAIL_BYTES = 1 << 16
 _REFUSAL = re.compile(
     r"(?m)^[^\[]*\[\d+\] WARNING (?:server login failed: (?P<error>.*)"
     r"|C-\S+ \S+ pooler error: (?P<cached>server login (?:has been failing|failed).*|pgbouncer cannot connect to server"
-    r"|no more connections allowed.*))"
+    r"|(?P<full>no more connections allowed.*)))"
 )
 _WRONG_NAME = re.compile(r'database ".*" (?:does not exist|is not currently accepting)|permission denied for database')
 """One client's mistake is no problem of the router. The log has no SQLSTATE."""
@@ -28,7 +28,7 @@ class Refusals:
         """the log, and its size at the last check"""
         self.reason = ""
         self.persists = False
-        """logins have failed for seconds, and no client is served"""
+        """logins have failed for seconds, while no client is served or max_client_conn is reached"""
         self._first_s = 0.0
         self._until_s = 0.0
         self._servers: set[tuple[str, str]] = set()
@@ -53,7 +53,8 @@ class Refusals:
             self.reason = errors[-1] if errors else self.reason or found[-1]["cached"]
             self._until_s = now_s + _LASTS_S
             self._servers = self._logged_in()
-            self.persists = now_s - self._first_s >= _PERSISTS_S and not self._servers
+            concerns_port = not self._servers or any(each["full"] for each in found)
+            self.persists = concerns_port and now_s - self._first_s >= _PERSISTS_S
 
     def _logged_in(self) -> set[tuple[str, str]]:
         return {(row["ptr"], row["connect_time"]) for row in self._console.servers() if row["state"] != "new"}

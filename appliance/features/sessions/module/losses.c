@@ -71,11 +71,11 @@ losses_need_report(void)
 	return needed_server != reported_server;
 }
 
-/* A read counts too, because another connection of the application may have filled the table. */
+/* A read counts too, because another connection of the application may have filled the table. A cursor's view can be gone. */
 static void
 note_use(Oid relation)
 {
-	if (OidIsValid(relation) && get_rel_persistence(relation) == RELPERSISTENCE_UNLOGGED)
+	if (OidIsValid(relation) && get_rel_relkind(relation) != '\0' && get_rel_persistence(relation) == RELPERSISTENCE_UNLOGGED)
 		needed_server = shared->server;
 }
 

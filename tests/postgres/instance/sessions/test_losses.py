@@ -81,3 +81,10 @@ def test_a_possible_loss_of_commits_ends_each_earlier_client_once(rig):
         assert goes_on(later)
     restart("")  # the history has dropped the entry
     assert goes_on(later)
+
+
+def test_a_view_can_be_dropped_under_an_open_cursor(rig):
+    client = rig.client()
+    client.execute("CREATE VIEW shown AS TABLE logged")
+    client.execute("BEGIN; DECLARE open CURSOR FOR TABLE shown; FETCH ALL FROM open; DROP VIEW shown")
+    assert client.execute("COMMIT").statusmessage == "COMMIT"

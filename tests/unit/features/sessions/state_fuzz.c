@@ -10,7 +10,7 @@
 #define KINDS 4
 
 static char *values[KINDS][NAMES];	/* the model */
-static const char kinds[] = {STARTUP, SESSION, KNOWN_SHAPE, SEQUENCE_VALUE};
+static const char kinds[] = {STARTUP, SESSION, SEQUENCE_VALUE};
 
 static char *
 random_text(void)

@@ -7,7 +7,7 @@ from appliance.features.router.view import view_of
 from appliance.frozen import replace
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.session_module import SessionModuleSeen
-from appliance.node.routing.sessions import connect_option, tracked_parameters
+from appliance.node.routing.sessions import PoolOptions, connect_option, tracked_parameters
 from appliance.node.routing.targets import destination
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import published
@@ -32,4 +32,6 @@ def test_routers_and_the_module_get_pin_as_report():
     present = CurrentStatus(replace(base, reports={"pg1": ReportSeen(own, 0)}, report=own, policy=policy), 0)
     for offered in (view_of(present, 0, 10).sessions, destination(present).sessions):
         assert offered.mode == "report"
-        assert "= ''report " in connect_option((1, 24), tracked_parameters((1, 24), has_module=True), offered)
+        assert "= ''report " in connect_option(
+            (1, 24), tracked_parameters((1, 24), has_module=True), offered, PoolOptions()
+        )
