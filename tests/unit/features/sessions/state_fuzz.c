@@ -7,7 +7,7 @@
 #include "state.h"
 
 #define NAMES 12
-#define KINDS 4
+#define KINDS 3
 
 static char *values[KINDS][NAMES];	/* the model */
 static const char kinds[] = {STARTUP, SESSION, SEQUENCE_VALUE};
