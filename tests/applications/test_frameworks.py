@@ -19,7 +19,8 @@ from tests.harness.router import Router, address, current_pgbouncer
 pytestmark = pytest.mark.timeout(900)
 POOL_SIZE = 6
 """It also limits the session port, so no program may keep more connections open."""
-PINNED = POOL_SIZE - 1
+PINNED = POOL_SIZE - 2
+"""One connection takes no pin, and Rails keeps one for itself."""
 TENANTS = ("tenant_a", "tenant_b", "tenant_c")
 EMPTY = f"""
     DROP SCHEMA IF EXISTS public, graphile_worker, {", ".join(TENANTS)} CASCADE;
@@ -117,6 +118,8 @@ class TestRefusal:
                 connection.execute("PREPARE probe AS SELECT; DEALLOCATE probe")
             except psycopg.errors.FeatureNotSupported:
                 return True
+            except psycopg.errors.TooManyConnections:  # the pool's last connection
+                return False
             return False
 
         def answers():

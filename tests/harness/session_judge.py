@@ -96,6 +96,14 @@ def _history(steps, client, found, changes=None, last=None):
     return "\n".join(lines)
 
 
+def _may_end(client, error, steps):
+    """Return whether the manual lets a switch disconnect the client of the last step."""
+    own = (request for step in steps if step.client == steps[-1].client for request in step.requests)
+    if "lowered synchronous_commit" in str(error):
+        return any("synchronous_commit" in request.statement.text for request in own)
+    return isinstance(error, ConnectionError) and client.is_pinned_permanently
+
+
 def _run_on_port(steps, dsn, switch):
     """Return the replies by the positions of their requests, and the steps of clients that the port had ended."""
     clients, found, left_out = {}, {}, set()
@@ -120,7 +128,7 @@ def _run_on_port(steps, dsn, switch):
                 try:
                     replies = client.exchange([request.message for request in step.requests])
                 except OSError as error:
-                    if isinstance(error, ConnectionError) and client.is_pinned_permanently and step.client in switched:
+                    if step.client in switched and _may_end(client, error, steps[: number + 1]):
                         client.wire.close()
                         ended.add(step.client)
                         left_out.add(number)

@@ -31,7 +31,12 @@ _SHUTDOWN = "57P01"
 _PSYCOPG = ("AdminShutdown", "OperationalError")
 _ASYNCPG = ("ConnectionDoesNotExistError", "InternalClientError")
 _POSTGRES_JS = (_SHUTDOWN, "CONNECTION_CLOSED")
-_PHP = ("terminating connection", "no connection to the server", "server closed the connection")
+_PHP = (
+    "terminating connection",
+    "no connection to the server",
+    "server closed the connection",
+    "already an active transaction",
+)
 _PGX = {"option": "&statement_cache_capacity=0", "keeps_statements": True}
 _JDBC = {"form": "jdbc", "parameter": "?", "option": "prepareThreshold=0", "keeps_statements": True}
 _THRESHOLD = {"option": "prepare_threshold=None", "keeps_statements": True}
@@ -102,7 +107,7 @@ DRIVERS = (
         "odbc",
         "psqlODBC 13 with pyodbc",
         odbc,
-        (_SHUTDOWN, "08S01"),
+        (_SHUTDOWN, "08S01", "connection has been lost", "server closed the connection"),
         parameter="?",
         option="UseServerSidePrepare=0",
     ),
