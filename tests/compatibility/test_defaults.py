@@ -3,6 +3,7 @@
 import json
 import signal
 import subprocess
+from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
@@ -20,6 +21,7 @@ from tests.harness.ledger import Ledger
 from tests.harness.operating import do, shown
 from tests.harness.places import free_ports
 from tests.harness.protections import expect_protected, keep_defaults
+from tests.harness.router import Router
 from tests.postgres.instance.bouncer import Bouncer, printed
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
@@ -103,3 +105,32 @@ def test_the_check_tries_pg_hba_on_the_clients_of_a_members_pgbouncer():
                 assert objections(node) == ""
         finally:
             bouncer.stop()
+
+
+def test_the_check_fails_for_ports_with_more_clients_than_could_be_pinned():
+    old = last_release()
+    with Cluster(1) as cluster, ExitStack() as stack:
+        node, (port,) = cluster["n1"], free_ports(1)
+        node.installation = old
+        node.config["pgbouncer"] = {"port": port}
+        cluster.up()
+        bouncer = Bouncer(node.directory / "pgbouncer", port, printed(node))
+        stack.callback(bouncer.stop)
+        router = stack.enter_context(Router(cluster))
+        members = make_conninfo(cluster.dsn([node]), port=port)
+        cluster.wait_until(lambda: psycopg.connect(members).close() is None, 30, "PgBouncer serves")
+        assert "could be pinned" not in objections(node)
+
+        for dsn in [members] * 20 + [router.dsn()] * 71:
+            stack.enter_context(closing(psycopg.connect(dsn)))
+        cluster.wait_until(lambda: "71 clients, and only 70 could be pinned" in objections(node), 30, "it fails")
+        assert "20 clients, and only 19 could be pinned" in objections(node)
+
+        bouncer.file.write_text(f"{bouncer.file.read_text()}max_prepared_statements = 200\n")
+        (router.directory / "local.ini").write_text("max_prepared_statements = 200\n")
+        children = router.children()
+        router.end(signal.SIGKILL)
+        router.installation = THIS
+        router.start()
+        cluster.wait_until(lambda: "could be pinned" not in objections(node), 30, "it passes")
+        assert router.children() == children, "the clients of a router that keeps sharing stay connected"

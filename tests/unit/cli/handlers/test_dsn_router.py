@@ -83,3 +83,10 @@ def test_only_a_terminal_is_told_of_the_other_port(dsn, monkeypatch):
 @pytest.mark.parametrize(("routers", "warns"), [([router("disable")], True), ([router("require")], False), ([], False)])
 def test_a_ca_for_a_router_without_tls_gets_a_warning(dsn, routers, warns):
     assert ("does not use TLS" in dsn(routers, "--ca", "/etc/ca.crt").err) == warns
+
+
+def test_only_a_pooled_port_gets_the_options_that_turn_off_statement_caches(dsn):
+    routers = [router("disable")]
+    for role, is_pooled in (("rw", True), ("ro", True), ("session", False)):
+        assert ("prepareThreshold=0" in dsn(routers, "--role", role, "--format", "jdbc").out) == is_pooled
+        assert ("&prepared_statements=false" in dsn(routers, "--role", role).err) == is_pooled
