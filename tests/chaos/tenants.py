@@ -150,6 +150,7 @@ def routed(field: Field) -> Iterator[Router]:
     primary = field.cluster.primary()
     for role in ROLES:
         primary.order(f"CREATE ROLE {role} IN ROLE pg_read_all_data, pg_write_all_data ROLE app")
+        primary.order(f"GRANT TEMPORARY ON DATABASE app TO {role}")
     with Router(field.cluster, network=field.network, pgbouncer=current_pgbouncer()) as router:
         yield router
 
