@@ -1,7 +1,7 @@
 ---
 namespace: pg_appliance
 name: cluster
-version: 0.7.0-dev0
+version: 0.7.0-dev1
 readme: README.md
 authors: [The pg-appliance authors]
 description: Three hosts in, one highly available PostgreSQL out.
