@@ -46,8 +46,10 @@ class Scene(ExitStack):
         self.message = ""
         self._command = None
 
-    def start(self, size=3, *, disk="", own_wal=True, own_state=True, own_journal=True, witness=False, **settings):
-        """Start the cluster. The member `disk` has its data on a loop disk."""
+    def start(
+        self, size=3, *, disk="", own_wal=True, own_state=True, own_journal=True, witness=False, prepare=id, **settings
+    ):
+        """Start the cluster, after `prepare` has changed it. The member `disk` has its data on a loop disk."""
         self._is_asynchronous = settings.get("synchronous_mode") == "off"
         settings["postgresql"] = {
             "parameters": {"shared_buffers": "256MB", "wal_level": "logical"},
@@ -69,6 +71,7 @@ class Scene(ExitStack):
                 node.config["raft"]["dir"] = str(journal)
             if own_wal:
                 node.config["postgresql"]["wal_dir"] = str(Disk(self.cluster.directory / "wal", 4096).place / "wal")
+        prepare(self.cluster)
         self.primary = self.cluster.up().primary()
         self.cluster.wait_until(
             lambda: size == 1 or self.cluster.raft_leader() not in {None, self.primary}, 30, "a standby leads Raft"

@@ -162,11 +162,8 @@ def _client_limit_s(state: ClusterState, seen: Observation, activity: Activity) 
     if _stops_cluster(state):
         return WORKING_CLIENT_S  # a kill would also fail the operation
     if (operation := state.running_operation()) is not None:
-        if state.synchronous:
-            can_take_over = bool(seen.successors) or operation.kind is OperationKind.FAILOVER
-        else:
-            can_take_over = _successor_keeps_up(state, seen)
-        if not can_take_over:
+        is_forced = state.synchronous and operation.kind is OperationKind.FAILOVER
+        if not (is_forced or _has_lossless_successor(state, seen) or _successor_keeps_up(state, seen)):
             return WORKING_CLIENT_S
         return CLIENT_S if activity.stalled_s >= _EXITING_S else BLOCKED_S
     if (limit := stop_limit(state)) is not None:  # a restart with --max-stop
@@ -176,7 +173,9 @@ def _client_limit_s(state: ClusterState, seen: Observation, activity: Activity) 
 
 def _has_lossless_successor(state: ClusterState, seen: Observation) -> bool:
     """Return whether a standby with every synchronous commit would take over after a kill."""
-    return state.synchronous and bool(seen.successors) and not _stops_cluster(state)
+    # The target of a switchover need not be a synchronous standby.
+    has_successor = bool(seen.successors) or _successor_keeps_up(state, seen)
+    return state.synchronous and has_successor and not _stops_cluster(state)
 
 
 def _why_overdue(state: ClusterState, seen: Observation) -> str:

@@ -41,11 +41,10 @@ class MajorityClock:
 
 def _compared_boot_unix_s(snapshot: NodeSnapshot) -> float | None:
     own_s = snapshot.wall_time - snapshot.taken_s
-    members = snapshot.state.members
-    if len(members) <= 1:
-        return own_s
-    clocks = {name: seen.clock for name, seen in snapshot.reports.items() if name in members}
+    clocks = {name: seen.clock for name, seen in snapshot.reports.items() if name in snapshot.state.members}
     ahead_s = {name: clock.wall_ahead_s for name, clock in clocks.items() if clock is not None}
-    if snapshot.node not in ahead_s or len(ahead_s) < 2:
-        return None
-    return own_s - ahead_s[snapshot.node] + median_low(ahead_s.values())
+    if snapshot.node in ahead_s and len(ahead_s) > 1:
+        return own_s - ahead_s[snapshot.node] + median_low(ahead_s.values())
+    # A cluster with one voter keeps working however long its other members stay away.
+    voters = {name for name, peer in snapshot.raft.members.items() if peer.role == "voter"}
+    return own_s if voters == {snapshot.node} else None

@@ -30,10 +30,8 @@ _ANSWER_WAIT_S = 0.05
 """The thread that answers is one of the few that also confirm lease renewals."""
 _ASK_LIMIT_S = 0.3
 _PAUSE_S = 0.05
-_JUST_SYNCED_S = 0.1
-"""A slow sync may end between two questions. It then answers the second one."""
 _ANSWER_HOLDS_S = 1.0
-"""Slow disks finish at different times, so their answers are collected for this long."""
+"""A slow sync ends between two questions, and slow disks finish at different times. So it counts for this long."""
 
 
 class DiskTest:
@@ -46,15 +44,22 @@ class DiskTest:
         self._done.set()
         self._done_s = -math.inf
         self._longest_s = 0.0
+        self._is_slow = False
+        """a question has not waited for the end of the last sync"""
 
     def answer(self) -> bytes:
         with self._lock:
-            if self._done.is_set() and boottime_s() - self._done_s > _JUST_SYNCED_S:
+            still_counts = self._is_slow and boottime_s() - self._done_s <= _ANSWER_HOLDS_S
+            if self._done.is_set() and not still_counts:
+                self._is_slow = False
                 done = threading.Event()
                 threading.Thread(target=self._sync, args=(done,), name="disk test", daemon=True).start()
                 self._done = done
             done = self._done
-        return SYNCED if done.wait(_ANSWER_WAIT_S) else WAITING
+        if done.wait(_ANSWER_WAIT_S):
+            return SYNCED
+        self._is_slow = True
+        return WAITING
 
     def take_longest_s(self) -> float:
         """Return the longest sync that has ended since the last call."""
@@ -130,10 +135,9 @@ class CheckedReplica(Replica[ClusterState]):
 
     def _submit_held(self) -> None:
         """Submit or refuse proposals until none is left."""
-        synced_s: dict[str, float] = {}
         stalled: list[str] = []
         while True:
-            stalled = self._stalled_voters(synced_s, stalled) if _has_lease_to_lose(self.view().state) else []
+            stalled = self._stalled_voters(stalled) if _has_lease_to_lose(self.view().state) else []
             next_answer_s = boottime_s() + _PAUSE_S + _ASK_LIMIT_S
             with self._held_lock:
                 due = [each for each in self._held if not stalled or each.until_s < next_answer_s]
@@ -156,14 +160,14 @@ class CheckedReplica(Replica[ClusterState]):
         refusal.set_result(Refused(reason, None))
         return refusal
 
-    def _stalled_voters(self, synced_s: dict[str, float], stalled_before: list[str]) -> list[str]:
-        """Return the voters whose disks keep a majority from writing. `synced_s` collects the good answers.
+    def _stalled_voters(self, stalled_before: list[str]) -> list[str]:
+        """Return the voters whose disks keep a majority from writing.
 
         Only a voter that has said so counts as stalled. A proposal that lacks a quorum for other reasons ends as usual.
         """
         voters = self.status().members.voters
-        able = {name for name in voters & synced_s.keys() if boottime_s() - synced_s[name] <= _ANSWER_HOLDS_S}
-        asked = {self.request(name, QUESTION, _ASK_LIMIT_S): name for name in voters - able}
+        able = set[str]()
+        asked = {self.request(name, QUESTION, _ASK_LIMIT_S): name for name in voters}
         stalled: list[str] = []
         unknown: list[str] = []
         for answer in as_completed(asked):
@@ -174,7 +178,6 @@ class CheckedReplica(Replica[ClusterState]):
                 stalled.append(name)
             elif not isinstance(error, PeerUnreachable):
                 able.add(name)
-                synced_s[name] = boottime_s()
             if 2 * len(able) > len(voters):
                 return []
         # Distant voters may always answer too late. They must not keep a Raft leader with a hung disk in office.

@@ -130,9 +130,13 @@ def _write_incarnation(directory, incarnation):
     directory.incarnation = incarnation.id
 
 
-def member_of(name):
-    number = name[1:]
-    return Member(name, NodeRole.DATA, f"10.0.0.{number}:7400", f"http://10.0.0.{number}:8008", f"10.0.0.{number}:5432")
+def member_of(name, kind="data"):
+    """`kind` is a node's role, or "nosync" for a data member with that tag."""
+    host = f"10.0.0.{name[1:]}"
+    if kind == "nosync":
+        return replace(member_of(name), tags={"nosync": True}, own_tags={"nosync": True})
+    postgres = "" if kind == "witness" else f"{host}:5432"
+    return Member(name, NodeRole(kind), f"{host}:7400", f"http://{host}:8008", postgres)
 
 
 class NotesOnDisk:
@@ -501,7 +505,7 @@ class Node:
             guard=self._guard,
             local=self.local,
             notes=notes,
-            observer=observer.Observer(member_of(host.name), readings, self.local, self._pending_actions),
+            observer=observer.Observer(member_of(host.name, host.kind), readings, self.local, self._pending_actions),
             pending_actions=self._pending_actions,
             events=SimpleNamespace(emit=self._emit),
             wakeups=SimpleNamespace(wake=self.wake, note_response=self.wake),

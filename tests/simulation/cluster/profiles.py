@@ -31,6 +31,12 @@ FAULTS = {
     "wipe": 0.02,
 }
 """Events per virtual second in the whole cluster."""
+SHAPES = {
+    "learner": ("data", "learner"),
+    "witness": ("data", "data", "witness"),
+    "nosync": ("data", "nosync", "witness"),
+}
+"""Clusters with few members, in which a safeguard has no second standby or no majority of others to rely on."""
 
 
 @dataclass(frozen=True)
@@ -50,6 +56,8 @@ class Profile:
     """keys are bound, and an operator replaces and removes members"""
     restored: bool = False
     """n1 is bootstrapped from a copy of n2's directory, which stays on n2"""
+    kinds: tuple = ()
+    """of the hosts in turn, as in SHAPES; empty if all are data members"""
 
     @property
     def lease_fences(self):
@@ -74,6 +82,7 @@ PROFILES = (
     "idle",
     "members",
     "refusals",
+    "few",
 )
 
 
@@ -83,6 +92,8 @@ def draw(name, random):
         return _idle(random)
     if name == "members":
         return _members(random)
+    if name == "few":
+        return _few(random)
     faults = {} if name == "healthy" else _some(random)
     mode = {"asynchronous": "off", "priority": "on"}.get(name, "quorum")
     document = {"synchronous_mode": mode, "maximum_lag_on_failover": "2kB"}
@@ -138,6 +149,13 @@ def _idle(random):
     document = {"synchronous_mode": random.choice(("off", "on", "quorum")), "maximum_lag_on_failover": "2kB"}
     faults = dict.fromkeys(random.sample(sorted(FAULTS.keys() - {"mode"}), 4), 0.01)
     return Profile("idle", document=document, faults=faults, hurt_s=120.0, clients_pause=True)
+
+
+def _few(random):
+    kinds = SHAPES[random.choice(sorted(SHAPES))]
+    document = {"synchronous_mode": random.choice(("off", "on", "quorum")), "maximum_lag_on_failover": "2kB"}
+    faults = {kind: rate for kind, rate in _some(random).items() if kind != "wipe"}  # it could be the only copy
+    return Profile("few", len(kinds), document, faults=faults, kinds=kinds)
 
 
 def _members(random):

@@ -46,6 +46,7 @@ class Host:
     name: str
     addresses: dict
     random: Random
+    kind: str = "data"
     rate: float = 1.0
     medium: Medium = field(default_factory=Medium)
     directory: Directory = field(default_factory=Directory)
@@ -145,6 +146,8 @@ class World:
         names = [f"n{number}" for number in range(1, self.profile.hosts + 1)]
         addresses = {name: member_of(name).raft for name in names}
         self.hosts = {name: Host(self, name, addresses, self.fork_random()) for name in names}
+        for host, kind in zip(self.hosts.values(), self.profile.kinds, strict=False):
+            host.kind = kind
         for host in self.hosts.values():
             host.set_rate(1.0 + self.random.uniform(-0.0045, 0.0045))
         self.slots = frozenset(slot_name(name) for name in names)
@@ -255,15 +258,16 @@ class World:
         state = leader.view().state
         if state.primary != primary.host.name or not state.appointment.opened or state.lease is not LeaseStatus.HELD:
             return f"{primary.host.name} is writable, {state.primary} is primary, lease {state.lease}"
-        for host in self.hosts.values():
+        with_data = [host for host in self.hosts.values() if host.kind != "witness"]
+        for host in with_data:
             server = host.server
             if server is None or (server is not primary and server.receiver is None):
                 return f"{host.name} does not stream: {host.node and host.node.loop.decisions.last}"
             if server.wal.records[: primary.wal.flushed][:-50] != primary.wal.records[: primary.wal.flushed][:-50]:
                 return f"{host.name} has other WAL than {primary.host.name}"
-        others = {name for name in self.hosts if name != primary.host.name}
+        others = {host.name for host in with_data if host is not primary.host and host.kind != "nosync"}
         wanted = state.sync_now.wanted
-        if state.synchronous and (not state.settled or not wanted.members or not wanted.members <= others):
+        if state.synchronous and (not state.settled or (others and not wanted.members) or not wanted.members <= others):
             return f"synchronous set {state.sync}"
         if self.checks.newest_acknowledged != primary.wal.timeline or self.checks.last_acknowledged_s < self.now_s - 2:
             return f"{primary.host.name} acknowledges nothing"

@@ -61,6 +61,8 @@ class Site(core.World):
         self.hosts, self.faults = Members(world.hosts), Faults(self, self.fork_random())
         for name in addresses:
             self.hosts[name] = world.hosts[name] = Host(self, name, addresses, self.fork_random(), format=world.format)
+        for name, kind in zip(addresses, world.kinds, strict=False):
+            self.hosts[name].kind = kind
 
     @property
     def state(self):
@@ -87,8 +89,9 @@ class Site(core.World):
         if state.under_way or state.pause or (state.site and (state.site.handover or state.site.waits)):
             return f"{self.name} is busy: {state.under_way or state.pause or state.site}"
         for name, host in self.hosts.items():
-            works = host.server is not None and (
-                host.server.receiver or (host.server.writable and name == state.primary)
+            works = host.kind == "witness"
+            works = works or (
+                host.server is not None and (host.server.receiver or (host.server.writable and name == state.primary))
             )
             if host.node is None or not (works or (state.upgrade and state.upgrade.kept == name)):
                 report = host.node and host.node.loop.reports.latest
@@ -100,6 +103,8 @@ class World:
     now_s, count, tell = core.World.now_s, core.World.count, core.World.tell
     members = 3
     """of each site"""
+    kinds = ()
+    """of these members, as in `profiles.SHAPES`"""
 
     def __init__(self, seed, *, full_story=False):
         self.seed, self.format, self.random = seed, 2 if seed % 5 == 4 else FORMAT, Random(f"features {seed}")
@@ -121,7 +126,10 @@ class World:
     @contextmanager
     def formed(self):
         with lent(self):
-            self.operator.bootstrap(self.add_site(), document={"postgresql": NO_BACKUPS["postgresql"]})
+            document = {"postgresql": NO_BACKUPS["postgresql"]}
+            if self.kinds:  # with two data members, the operator has to choose
+                document["synchronous_mode_strict"] = False
+            self.operator.bootstrap(self.add_site(), document=document)
             Clients(self, Random(f"clients {self.seed}")).begin()
             self.settle()
             yield self

@@ -66,9 +66,10 @@ class World(slow.World):
     make_host = Host
     make_node = Node
 
-    def __init__(self, seed, members=3, *, full_story=False):
+    def __init__(self, seed, members=3, *, kinds=(), full_story=False):
         super().__init__(seed, full_story=full_story)
-        self.members = members
+        self.members = len(kinds) or members
+        self.kinds = kinds
         self.format = FORMAT
         self.checks = Checks(self)
         self.network = Network(self.schedule, Random(f"network {seed}"), self.network.settings, self.tell)
@@ -80,11 +81,13 @@ class World(slow.World):
     def healthy(self, **document):
         """Yield a settled cluster whose primary is n1, and whose Raft leader is another member."""
         with self.formed(), patch.object(clients, "RATE", WRITES_PER_S), wall_clock(self):
-            self.until(lambda: len(self.active.state.sync_now.wanted.members) == self.members - 1, "no standbys")
+            standbys = sum(host.kind in {"data", "learner"} for host in self.hosts.values()) - 1
+            self.until(lambda: len(self.active.state.sync_now.wanted.members) == standbys, "no standbys")
             if document:
                 self.operator.configure(document)
                 self.wait(4.0)
-            self.until(lambda: self.raft_leader not in {"", "n1"}, "the primary keeps the Raft leadership")
+            if "learner" not in self.kinds:
+                self.until(lambda: self.raft_leader not in {"", "n1"}, "the primary keeps the Raft leadership")
             self.settle()
             self.checks.longest_outage_s = 0.0
             yield self

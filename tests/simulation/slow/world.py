@@ -131,5 +131,6 @@ class World(features.World):
 
     def _problem(self):
         state = self.active.state
-        protected = state.sync_now.wanted.asynchronous or (state.settled and state.sync_now.wanted.k)
+        has_standby = state.sync_now.wanted.k or "nosync" in self.kinds
+        protected = state.sync_now.wanted.asynchronous or (state.settled and has_standby)
         return super()._problem() or ("" if protected else f"synchronous set {state.sync}")

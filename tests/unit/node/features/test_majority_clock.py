@@ -6,6 +6,7 @@ import pytest
 
 from appliance.ha.model.reports import ClockSeen
 from appliance.node.features.majority_clock import CONFIRM_S, MajorityClock
+from appliance.status.snapshot import ReplicaSeen
 from tests.unit.api.building import published
 
 MONTH_S = 30 * 86400
@@ -45,7 +46,8 @@ def test_a_jump_counts_only_once_a_new_comparison_could_have_arrived():
     assert clock.now_s(all_were_set) == all_were_set.wall_time
 
 
-def test_a_single_member_uses_its_own_clock():
-    snapshot = published()
-    alone = replace(snapshot.state, members={"pg1": snapshot.state.members["pg1"]})
-    assert MajorityClock().now_s(replace(snapshot, state=alone)) == NOW_S
+@pytest.mark.parametrize(("measured_s", "expected_s"), [((), NOW_S + MONTH_S), ((0, -MONTH_S), NOW_S)])
+def test_the_only_voter_uses_its_own_clock_while_its_learner_is_away(measured_s, expected_s):
+    snapshot = with_clocks(published(), MONTH_S, *measured_s)
+    raft = replace(snapshot.raft, members={"pg1": ReplicaSeen("voter", ""), "pg2": ReplicaSeen("learner", "")})
+    assert MajorityClock().now_s(replace(snapshot, raft=raft)) == expected_s

@@ -45,7 +45,6 @@ class Group:
 
     def stall(self, *names):
         self.stalled = set(names)
-        time.sleep(0.15)  # a sync that has just ended still counts
 
     def resume(self):
         self._resumed.set()
@@ -138,6 +137,18 @@ def test_a_majority_that_can_write_is_enough(group, fault):
             (group.directory / each / probe.FILE_NAME).mkdir()
 
     assert group.replicas[name].propose(NOTE, "note", 10).result().index is not None
+
+
+@pytest.mark.parametrize("sync_s", [0.06, 0.09, 0.12, 0.2])
+def test_slow_disks_pass_the_test_while_a_frozen_voter_prolongs_each_round(group, sync_s):
+    name = group.start()
+    thawed = threading.Event()
+    group.replicas[others(name)[0]]._disk_test.answer = lambda: thawed.wait(30) and b""
+    group.delay_s = sync_s
+    try:
+        assert group.replicas[name].propose(NOTE, "note", 2).result().index is not None
+    finally:
+        thawed.set()
 
 
 def test_a_raft_leader_whose_own_disk_hangs_is_still_replaced(group):
