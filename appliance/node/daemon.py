@@ -248,7 +248,7 @@ class _Node:
         health = None
         if not is_witness:
             self._probe = ProbeClient(postgresql.data_dir, postgresql.socket, config.state_dir, config.raft.dir)
-            health = HealthWatch(Checker(config, monitor, local.log_file), defects.record)
+            health = HealthWatch(Checker(config, monitor, local.log), defects.record)
         pending_actions = PendingActions()
         passwords = PasswordSync(local, replica, events)
 

@@ -96,6 +96,34 @@ def test_a_damaged_standby_loses_to_a_sound_one_until_it_is_reinitialized(hosts)
     assert hosts.wait_whole() is sound
 
 
+def test_a_forged_error_costs_no_fitness_and_a_zeroed_index_page_does(hosts):
+    primary, preferred, other = hosts
+    primary.order("CREATE ROLE guest")
+    for node in (preferred, other):
+        hosts.wait_until(lambda node=node: node.order("SELECT FROM pg_roles WHERE rolname = 'guest'"), 10, "it has it")
+    with pytest.raises(psycopg.errors.RaiseException):
+        preferred.order("SET ROLE guest; DO $$ BEGIN RAISE 'compressed data is corrupt'; END $$", "shop")
+
+    def verified():
+        view = primary.view()
+        assert (view["problems"], [each["fit"] is False for each in view["members"]]) == ([], [False] * 3)
+        return view["integrity"]["last_verify"] and not view["notices"]
+
+    hosts.wait_whole()
+    hosts.wait_until(verified, 90, "a verify has ended the suspicion")
+
+    primary.order("CHECKPOINT")
+    do(primary, "restart", other.name)
+    with (other.data_dir / primary.order("SELECT pg_relation_filepath('words_pkey')", "shop")[0][0]).open(
+        "r+b"
+    ) as file:
+        os.pwrite(file.fileno(), bytes(8192), 8192)
+    with pytest.raises(psycopg.errors.IndexCorrupted):
+        other.order("SET enable_seqscan = off; SELECT word FROM words ORDER BY word", "shop")
+    hosts.wait_until(lambda: findings(primary, "data.damaged"), 90, "the comparison confirms it")
+    assert "words_pkey" in await_finding(hosts, primary, "data.damaged")["message"]
+
+
 def test_servers_that_lose_their_shared_memory_accept_logins_again(cluster):
     old, (standby, sound) = cluster.primary(), cluster.standbys()
     with Ledger(cluster) as ledger:

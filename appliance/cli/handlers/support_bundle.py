@@ -30,8 +30,8 @@ from appliance.cluster.redaction import (
 )
 from appliance.config.model import NodeConfig
 from appliance.postgres.config.credentials import Credentials
+from appliance.postgres.log.redaction import without_statements
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.log_redaction import without_statements
 
 _QUESTIONS = (
     "cluster", "members", "explain", "history", "events", "operations",

@@ -2,30 +2,36 @@
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 
-from appliance.features.activity.log_formats import csv_entries, json_entries, stderr_entries
-from appliance.features.activity.rules.error_kinds import Entry, classify
+from appliance.features.activity.rules.error_kinds import classify
 from appliance.features.activity.rules.sample import Failure, Logging
-from appliance.node.health.server_log import ServerLog
+from appliance.postgres.log.entries import Entry
+from appliance.postgres.log.follower import Batch, LogReader
 
-_PREFERRED = ("jsonlog", "csvlog", "stderr")
-"""Each format has all errors, but stderr may lack the SQLSTATE and the database."""
+_TEXT_LIMIT = 1000
+_POSITION = re.compile(r" at character \d+$")
 _LEAST_TO_SCALE = 3
 _LOGIN_DATABASE = re.compile(r'\bdatabase "(.{1,63}?)"(?:$|[ ,])')
 _LOGIN_ROLE = re.compile(r'\b(?:user|role) "(.{1,63}?)"(?:$|[ ,])')
 
 
-def read_failures(log: ServerLog, logging: Logging, databases: Collection[str], now_s: float) -> list[Failure]:
-    """Return those since the last call. Of a flood only a part is read, and stands for the rest."""
-    news = list(log.news())
-    best = next((form for form in _PREFERRED if any(form == each for _, each in news)), "")
+def is_client_error(entry: Entry) -> bool:
+    return entry.is_error and not entry.is_background
+
+
+def read_failures(reader: LogReader, logging: Logging, databases: Collection[str], now_s: float) -> list[Failure]:
+    """Return those since the last call."""
+    return [each for batch in reader.news(logging.prefix, databases) for each in _failures(batch, logging, now_s)]
+
+
+def _failures(batch: Batch, logging: Logging, now_s: float) -> list[Failure]:
+    """Of a flood only a part is read, and stands for the rest."""
     counts = Counter[Failure]()
-    for text, form in news:
-        for entry, count in Counter(_entries(text, form, logging, databases) if form == best else ()).items():
-            if (failure := _failure(entry, logging, now_s)) is not None:
-                counts[failure] += count
-    scale = log.written_per_read.get(best, 1.0)
+    for entry, count in Counter(map(_shortened, batch.entries)).items():
+        if (failure := _failure(entry, logging, now_s)) is not None:
+            counts[failure] += count
+    scale = batch.written_per_read
     by_source = Counter[object]()
     for failure, count in counts.items():
         by_source[failure.database, failure.kind] += count
@@ -36,12 +42,10 @@ def read_failures(log: ServerLog, logging: Logging, databases: Collection[str], 
     ]
 
 
-def _entries(text: str, form: str, logging: Logging, databases: Collection[str]) -> Iterator[Entry]:
-    if form == "jsonlog":
-        return json_entries(text)
-    if form == "csvlog":
-        return csv_entries(text)
-    return stderr_entries(text, logging.prefix, databases)
+def _shortened(entry: Entry) -> Entry:
+    """Leave out what differs between the repetitions of an error, and bound the time that classifying takes."""
+    parts = tuple((label, text[:_TEXT_LIMIT]) for label, text in entry.parts)
+    return entry._replace(message=_POSITION.sub("", entry.message[:_TEXT_LIMIT]), prefix="", parts=parts)
 
 
 def _failure(entry: Entry, logging: Logging, now_s: float) -> Failure | None:
@@ -50,12 +54,13 @@ def _failure(entry: Entry, logging: Logging, now_s: float) -> Failure | None:
         return None
     # Without a user in the prefix, only the statement tells a client's error from that of a subscription or a vacuum.
     has_statements = logging.is_english and logging.min_error_statement not in {"log", "fatal", "panic"}
-    if has_statements and not (entry.is_fatal or entry.statement or entry.role or entry.database):
+    is_fatal = entry.level == "FATAL"
+    if has_statements and not (is_fatal or entry.part("STATEMENT") or entry.role or entry.database):
         return None
     database = entry.database
     role = entry.role
-    if entry.is_fatal and not database and (found := _LOGIN_DATABASE.search(entry.message)):
+    if is_fatal and not database and (found := _LOGIN_DATABASE.search(entry.message)):
         database = found[1]
-    if entry.is_fatal and not role and (found := _LOGIN_ROLE.search(entry.message)):
+    if is_fatal and not role and (found := _LOGIN_ROLE.search(entry.message)):
         role = found[1]
     return Failure(database, role, entry.pid, kind, hash(entry.message), now_s)

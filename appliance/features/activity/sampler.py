@@ -8,7 +8,7 @@ from contextlib import suppress
 from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.features.activity import catalogs, sql, waiters
 from appliance.features.activity.blind_spots import blind_spots
-from appliance.features.activity.log_errors import read_failures
+from appliance.features.activity.log_errors import is_client_error, read_failures
 from appliance.features.activity.rules import failures, findings, words
 from appliance.features.activity.rules.error_kinds import Nature
 from appliance.features.activity.rules.locks import Tree, blocker_trees
@@ -24,9 +24,9 @@ from appliance.features.activity.rules.summary import (
     wait_counts,
 )
 from appliance.ha.model.load import Load
-from appliance.node.health.server_log import ServerLog
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.log.follower import LogReader, ServerLog
 from appliance.postgres.util.cgroups import usable_cores
 from appliance.postgres.util.errors import PostgresError
 
@@ -77,6 +77,7 @@ class Sampler:
         self._member = member
         self._monitor = monitor
         self._log = log
+        self._errors = LogReader(log, is_client_error)
         self._on_summary = on_summary
         self._period: Period | None = None
         self._last: Sample | None = None
@@ -143,7 +144,7 @@ class Sampler:
         self._follows_log = has_counters and policy.failed_transactions_share is not None
         if self._totals is not None and self._follows_log:
             databases = {*self.databases, *self._totals.closed_databases}
-            news = read_failures(self._log, self._totals.logging, databases, now_s)
+            news = read_failures(self._errors, self._totals.logging, databases, now_s)
             self._failures += news if was_following else ()  # otherwise they can be of any age
         if (totals := sample.totals) is None:
             return

@@ -37,7 +37,6 @@ from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import Report
 from appliance.node.features.majority_clock import MajorityClock
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
-from appliance.node.health.server_log import ServerLog
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.runtime.cluster_access import Applied
 from appliance.postgres.client.monitor import Monitor
@@ -83,8 +82,7 @@ class ActivityService(Service):
         return Monitor(self.node.config.postgresql.socket_dir, self.node.config.postgresql.port)
 
     def _new_sampler(self) -> Sampler:
-        log = ServerLog(self.node.local.data_dir, self.node.local.log_file)
-        return Sampler(self._name, self._monitor, log, self._keep)
+        return Sampler(self._name, self._monitor, self.node.local.log, self._keep)
 
     def observe(self, snapshot: NodeSnapshot) -> None:
         # A server that the control loop cannot query has findings of its own.

@@ -22,8 +22,8 @@ def notices(present: CurrentStatus) -> Iterator[Finding]:
     for name, found, count in _reported(present):
         if count and not found.in_force:
             message = (
-                f"{name}: at least {counted(count, 'commit')} became visible without a standby's confirmation, after a"
-                " cancel or a termination; a failover can lose such commits"
+                f"{name}: by its log, at least {counted(count, 'commit')} became visible without a standby's"
+                " confirmation, after a cancel or a termination; a failover can lose such commits"
             )
             turn_on = "run `appliance config set commit_wait=auto`; " if present.policy.commit_wait == "off" else ""
             yield Finding("commit_wait.interrupted", "advice", name, message, turn_on + HINT)

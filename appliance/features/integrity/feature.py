@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from appliance.features.declaration import Feature
 
 if TYPE_CHECKING:
+    from appliance.status.current import CurrentStatus
     from appliance.status.snapshot import NodeSnapshot
 
 _SCHEDULED_BY_DEFAULT_SINCE = 7
@@ -32,9 +33,16 @@ def _active(shown: NodeSnapshot) -> bool:
         return True
     if state.leader != shown.node:
         return False
-    reports = (seen.report for seen in shown.reports.values())
-    suspect = state.backups.damage or any(each.notes.damage or (each.health and each.health.faults) for each in reports)
+    reports = [seen.report for seen in shown.reports.values()]
+    has_faults = any(each.health.faults or each.health.suspects_damage for each in reports if each.health)
+    suspect = state.backups.damage or has_faults or any(each.notes.damage for each in reports)
     return bool((suspect or scheduled_s(shown)) and FEATURE.load(".occasions:due")(shown))
+
+
+def _is_used(status: CurrentStatus) -> bool:
+    integrity = status.state.integrity
+    is_suspected = any(seen.report.health and seen.report.health.suspects_damage for seen in status.heard().values())
+    return bool(integrity.last_verify or integrity.members or status.state.page_check or is_suspected)
 
 
 FEATURE = Feature(
@@ -61,7 +69,7 @@ FEATURE = Feature(
     routes=".routes:router",
     commands={"verify": ".commands:verify", "repair": ".commands:repair"},
     help_group="Backup and recovery",
-    used=lambda status: status.state.integrity.last_verify or status.state.integrity.members or status.state.page_check,
+    used=_is_used,
     findings=(".status:integrity_findings",),
     notices=(".status:integrity_notices",),
     checks=(".status:integrity_checks",),

@@ -18,7 +18,7 @@ from appliance.features.integrity.pages import HEADER_BYTES, empty_page, examine
 from appliance.frozen import replace
 from appliance.ha.agent.page_repair import STAGED_DIRECTORY
 from appliance.node.features.transfer import read_piece
-from appliance.node.health.damage import forget_pages
+from appliance.node.health.damage import forget_pages, suspect_pages
 from appliance.postgres.client.database import Database
 from appliance.postgres.datadir.directory import beside
 from appliance.postgres.datadir.incarnation import stored_incarnation
@@ -101,8 +101,8 @@ class Member:
                 write.seal(
                     self._data_dir, write.Ready(_plain(attempt), incarnation, timeline, horizon_lsn, SINCE_FORMAT)
                 )
-            case messages.ForgetDamage(repaired):
-                forget_pages(self._state_dir, repaired=repaired)
+            case messages.ForgetDamage():
+                forget_pages(self._state_dir)
             case _:
                 assert_never(question)
         return PageAnswer()
@@ -120,8 +120,16 @@ class Member:
             if isinstance(error, PostgresUnreachable):
                 raise
         ((lsn, horizon, timeline, xid, *flags),) = server.ask(_POSITION, limit_s=_QUERY_LIMIT_S)
+        checksums, full_page_writes, in_recovery = (flag == "t" for flag in flags)
         position = Position(
-            parse_lsn(lsn), parse_lsn(horizon), int(timeline), int(xid), *(flag == "t" for flag in flags)
+            lsn=parse_lsn(lsn),
+            horizon_lsn=parse_lsn(horizon),
+            timeline=int(timeline),
+            next_xid=int(xid),
+            checksums=checksums,
+            full_page_writes=full_page_writes,
+            in_recovery=in_recovery,
+            suspects=suspect_pages(self._state_dir),
         )
         return PageAnswer(position=position, text=read_text(self.directory / write.OUTCOME_FILE) or "")
 

@@ -84,9 +84,6 @@ class SealPages:
 class ForgetDamage:
     """The member was found sound, so it forgets the errors that PostgreSQL has reported about pages."""
 
-    repaired: bool = False
-    """Otherwise only invalid pages are ruled out: the others may be zeroed or missing on every member."""
-
 
 @frozen
 class Position:
@@ -99,6 +96,8 @@ class Position:
     checksums: bool
     full_page_writes: bool
     in_recovery: bool
+    suspects: tuple[tuple[str, int], ...] = ()
+    """the path and block of pages that PostgreSQL's log has named"""
 
 
 @frozen

@@ -30,15 +30,18 @@ def due(shown: NodeSnapshot) -> BeginPageCheck | None:
 def _occasions(shown: NodeSnapshot) -> Iterator[tuple[OperationKind, tuple[str, ...], str, object]]:
     state, policy, integrity = shown.state, shown.policy.integrity, shown.state.integrity
     damaged, last_s = integrity.damaged, integrity.last_verify.ended_s if integrity.last_verify else 0.0
+    can_compare = any(seen.report.streaming for seen in shown.reports.values())
     for name, seen in shown.reports.items():
         report, known = seen.report, integrity.members.get(name)
         ready = report.running and (report.streaming or name == state.leader)
         if known and name in damaged and ready and report.incarnation not in {"", known.incarnation}:
             yield OperationKind.VERIFY, (name,), f"{name} has a rebuilt data directory", report.incarnation
         logged = any(fault.from_log or old_texts.is_logged_damage(fault.message) for fault in faults(seen))
+        day = (shown.wall_time // _DAY_S, known.episodes_s[-1:] if known else ())
         if name not in damaged and ready and logged:
-            day = (shown.wall_time // _DAY_S, known.episodes_s[-1:] if known else ())
             yield OperationKind.VERIFY, (name,), f"{NOTICED} on {name}", day
+        elif name not in damaged and ready and can_compare and report.health and report.health.suspects_damage:
+            yield OperationKind.VERIFY, (name,), f"PostgreSQL's log reports damage on {name}", day
         for source in report.notes.damaged_sources if report.notes.copy_failure is Failure.DAMAGED_PAGES else ():
             yield OperationKind.VERIFY, (), f"a base backup from {source} had damaged pages", shown.wall_time // _DAY_S
     for each in [each for each in state.backups.damage if each.kind == "pages" and not damaged][-1:]:

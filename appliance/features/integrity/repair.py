@@ -84,7 +84,7 @@ class _Repair:
         session = self._session
         while before := self._damaged():
             found, last = confirm(session, (), barrier(session))
-            session.try_each(set(before) - set(session.state.integrity.damaged), ForgetDamage(repaired=True), 0)
+            session.try_each(set(before) - set(session.state.integrity.damaged), ForgetDamage(), 0)
             if not any(self._step(name, found, last) for name in self._damaged() if name not in self._given_up):
                 break
         if (left := self._damaged()) or session.state.integrity.spread:

@@ -39,6 +39,11 @@ def integrity_notices(present: CurrentStatus) -> Iterator[Finding]:
         message = f"{name} had damaged pages three times in 30 days, so its disk is probably failing"
         hint = f"replace the disk, and run `appliance reinit {name}`; until then, it is not repaired automatically"
         yield Finding("integrity.failing_disk", "advice", name, message, hint)
+    for name, seen in sorted(present.heard().items()):
+        if seen.report.health is not None and seen.report.health.suspects_damage and name not in known.damaged:
+            message = f"PostgreSQL's log on {name} reports damaged data, which no check has confirmed"
+            hint = f"see `appliance logs --postgres --member {name} --level error`; run `appliance verify --amcheck`"
+            yield Finding("data.suspected", "advice", name, message, hint)
     if known.last_verify is not None and not known.last_verify.ok:
         message = f"the last verify was incomplete: {known.last_verify.message}"
         yield Finding("integrity.incomplete", "advice", "", message, "fix the cause, and run `appliance verify`")

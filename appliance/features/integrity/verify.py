@@ -36,8 +36,9 @@ class Result:
 def verify(session: Session) -> Result:
     scope = session.state.integrity.scope
     named, first = scope.members or data_members(session.state), barrier(session)
-    if session.state.integrity.damaged:  # the scan may take hours, and a rebuilt member is unfit until this is done
-        first = confirm(session, (), first)[1]
+    logged = sorted({place for position in first.positions.values() for place in position.suspects})
+    if logged or session.state.integrity.damaged:  # the scan may take hours, and these decide who is unfit meanwhile
+        first = confirm(session, logged, first)[1]
     read, last = scan(session, named, first)
     gaps = [
         f"{name} was not {'compared' if name in read else 'read'}: {last.problems.get(name, 'it does not respond')}"

@@ -10,7 +10,8 @@ from appliance.features.tune.rules.proposal import ASK_LIMIT_S, NAMES, Setting, 
 from appliance.frozen import replace
 from appliance.postgres.client.database import Database
 from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE
-from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.log.entries import Entry
+from appliance.postgres.log.files import last_entries
 
 _SETTINGS = """
 SELECT name, current_setting(name),
@@ -25,20 +26,18 @@ _WAL = """
 SELECT pg_size_bytes(current_setting('wal_segment_size')) >> 20, count(*), pg_is_in_recovery()
 FROM pg_ls_dir('pg_wal') AS name WHERE length(name) = 24
 """
-_LOG_TAIL = """
-SELECT encode(pg_read_binary_file(file, greatest(0, (pg_stat_file(file)).size - 1048576), 1048576), 'escape')
-FROM coalesce(pg_current_logfile(), $1) AS file
-"""
+_LOG_TAIL_BYTES = 1 << 20
 _RECENT = 20
 
 
-def survey(server: Database, host: Host, log: Path, in_node_file: Collection[str]) -> Survey:
-    """PostgreSQL reads the files, because a query has a timeout. Raises PostgresError."""
+def survey(server: Database, host: Host, log: tuple[Path, str], in_node_file: Collection[str]) -> Survey:
+    """`log` is the current file and its format. Raises PostgresError."""
     with server.session(ASK_LIMIT_S) as ask:
-        rows, tail = ask(_SETTINGS, ",".join(NAMES)), ""
+        rows = ask(_SETTINGS, ",".join(NAMES))
         ((segment, segments, in_recovery),) = ask(_WAL)
-        with suppress(PostgresError):  # the log may be elsewhere, or just being rotated
-            tail = ask(_LOG_TAIL, str(log))[0][0] if in_recovery == "f" else ""
+    tail = list[Entry]()
+    with suppress(OSError):  # the log may be just being rotated
+        tail = last_entries(*log, _LOG_TAIL_BYTES) if in_recovery == "f" else []
     of_initdb = {"shared_buffers": "128MB", "max_wal_size": megabytes(64 * int(segment))}
     settings = {}
     for name, text, amount, path, written in sorted(rows, key=lambda row: NAMES.index(row[0])):
@@ -50,12 +49,18 @@ def survey(server: Database, host: Host, log: Path, in_node_file: Collection[str
     return Survey(host, "", settings, *count_checkpoints(tail))
 
 
-def count_checkpoints(log: str) -> tuple[int, int]:
+def count_checkpoints(log: list[Entry]) -> tuple[int, int]:
     """Count the recent checkpoints since max_wal_size was changed, and those that WAL has forced.
 
     PostgreSQL's statistics do not tell them from the checkpoints of backups and switchovers.
     """
-    recent = log.rpartition('parameter "max_wal_size" changed')[2]
-    causes = re.findall(r"checkpoint starting:([a-z -]*)", recent)
-    causes = (causes or ["wal"] * recent.count("checkpoints are occurring too frequently"))[-_RECENT:]
+    causes, warnings = list[str](), list[str]()
+    for message in (entry.message for entry in log if not entry.role and not entry.part("STATEMENT")):
+        if message.startswith('parameter "max_wal_size" changed'):
+            causes, warnings = [], []
+        elif found := re.match(r"checkpoint starting:([a-z -]*)", message):
+            causes.append(found[1])
+        elif message.startswith("checkpoints are occurring too frequently"):
+            warnings.append("wal")
+    causes = (causes or warnings)[-_RECENT:]
     return len(causes), sum("wal" in cause.split() for cause in causes)

@@ -11,6 +11,7 @@ from appliance.ha.model.storage import hangs
 from appliance.node.features.service import Service
 from appliance.postgres.client.database import Database
 from appliance.postgres.config.check_values import refused_values
+from appliance.postgres.log.files import current_file
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 
@@ -34,7 +35,8 @@ class TuneService(Service):
         if not state.initialised:
             return Survey(measured)
         database = Database(str(section.socket_dir), section.port, major, local.monitor.database)
-        return server.survey(database, measured, local.log_file, {name.lower() for name in local.desired.parameters})
+        log = current_file(local.data_dir, local.log_file)
+        return server.survey(database, measured, log, {name.lower() for name in local.desired.parameters})
 
 
 @cache

@@ -20,7 +20,7 @@ class Fault:
     blocks: bool = False
     """it makes logins or statements fail now"""
     from_log: bool = False
-    """PostgreSQL has logged damage that no verification has confirmed; never set before 0.5.0"""
+    """damage that the member has found by itself, and that no verify has listed yet"""
 
 
 @frozen
@@ -42,6 +42,8 @@ class Health:
     no_checksums: bool = False
     interrupted_waits: int = 0
     """the waits for a standby that PostgreSQL has logged as cancelled since this node process started"""
+    suspects_damage: bool = False
+    """PostgreSQL's log has reported damage that the member can neither confirm nor rule out; it is still fit"""
 
 
 def fault_subjects(health: Health | None) -> frozenset[str]:

@@ -6,11 +6,13 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from datetime import UTC, datetime, tzinfo
 from pathlib import Path
+from typing import NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from appliance.cluster.redaction import redacted
+from appliance.postgres.log.entries import OUTPUT, Entry
+from appliance.postgres.log.files import collector_file, last_entries
 from appliance.postgres.util.files import read_text
-from appliance.postgres.util.log_entries import OUTPUT, Entry, entries
 from appliance.status.local_server import AskServerLog, ServerLogLines
 from appliance.status.snapshot import LogLine
 
@@ -34,9 +36,15 @@ _AT_START_OR_STOP = re.compile(
 _OWN_USER = re.compile(r"(?:^|\s)(?:postgres@postgres|appliance_\w+@)")
 _ROUTINE = re.compile(r"terminating (walreceiver|autovacuum) process due to administrator command")
 _SUFFIXES = {"jsonlog": ".json", "csvlog": ".csv", "stderr": ""}
-"""In the order of preference. Each format has all entries."""
+_TIME = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d{3})?) ([A-Za-z]+|[+-]\d{2,4})\b|\b(\d{10}\.\d{3})\b")
 _SETTING = re.compile(r"(?im)^[ \t]*(log_timezone|log_filename|log_destination)[ \t]*=?[ \t]*'?([^'#\n]*)")
 _SETTINGS_FILES = ("postgresql.conf", "appliance.conf", "postgresql.auto.conf")
+
+
+class _Timed(NamedTuple):
+    unix_s: float | None
+    """None if neither it nor an earlier entry has a time"""
+    entry: Entry
 
 
 def read_log(member: str, data_dir: Path, log_file: Path, asked: AskServerLog) -> ServerLogLines:
@@ -52,9 +60,9 @@ def read_log(member: str, data_dir: Path, log_file: Path, asked: AskServerLog) -
     found += reader.read(collected, form)
     if not re.search("stderr|csvlog|jsonlog", destination := settings.get("log_destination", "stderr"), re.IGNORECASE):
         reader.notes.append(f"log_destination is {destination}, so PostgreSQL's messages are in the system's journal")
-    if any(entry.unix_s is None and entry.severity != OUTPUT for entry in found):
+    if any(unix_s is None and entry.level != OUTPUT for unix_s, entry in found):
         reader.notes.append("entries without a time are shown whatever their age; add %m to log_line_prefix")
-    found.sort(key=lambda entry: entry.unix_s or 0.0)
+    found.sort(key=lambda each: each.unix_s or 0.0)
     lines = list(_newest_lines(member, found))[::-1]
     if len(lines) < len(found) or reader.has_more:
         reader.notes.append(
@@ -71,9 +79,9 @@ class _Reader:
         self.notes = list[str]()
         self.has_more = False
 
-    def read(self, files: list[Path], form: str) -> list[Entry]:
+    def read(self, files: list[Path], form: str) -> list[_Timed]:
         """Return the wanted entries of one series of files, which are given newest first."""
-        found = list[Entry]()
+        found = list[_Timed]()
         left_bytes = SCAN_LIMIT_BYTES
         for file in (file for file in files if _changed_s(file) >= self._after_s - 1):
             try:
@@ -91,56 +99,72 @@ class _Reader:
                 break
         return found
 
-    def _tail(self, file: Path, form: str, limit_bytes: int) -> tuple[list[Entry], int, bool]:
+    def _tail(self, file: Path, form: str, limit_bytes: int) -> tuple[list[_Timed], int, bool]:
         """Read ever more of the file's end, so that following a large log costs little."""
         length = _FIRST_READ_BYTES
-        with file.open("rb") as log:
-            size = log.seek(0, 2)
-            while True:
-                length = min(length, size, limit_bytes)
-                log.seek(size - length)
-                text = log.read(length).decode(errors="replace")
-                if length < size:
-                    text = text.partition("\n")[2]
-                wanted, has_older = self._select(entries(text, form, self._zones))
-                is_complete = has_older or length == size
-                if is_complete or length == limit_bytes or len(wanted) > ENTRIES_SENT:
-                    return wanted, length, is_complete
-                length *= 16
+        while True:
+            length = min(length, limit_bytes)
+            wanted, has_older = self._select(last_entries(file, form, length))
+            size = file.stat().st_size
+            is_complete = has_older or length >= size
+            if is_complete or length == limit_bytes or len(wanted) > ENTRIES_SENT:
+                return wanted, min(length, size), is_complete
+            length *= 16
 
-    def _select(self, parsed: Iterator[Entry]) -> tuple[list[Entry], bool]:
-        wanted = list[Entry]()
+    def _select(self, parsed: list[Entry]) -> tuple[list[_Timed], bool]:
+        wanted = list[_Timed]()
         has_times = has_older = False
+        unix_s = None
         for entry in parsed:
-            if entry.unix_s is not None and not has_times:
+            unix_s = _unix_s(entry.prefix, self._zones) or unix_s
+            if unix_s is not None and not has_times:
                 has_times = True
-                if entry.unix_s <= self._after_s:
+                if unix_s <= self._after_s:
                     wanted.clear()  # the lines without a time before it are older still
-            if entry.unix_s is not None and entry.unix_s <= self._after_s:
+            if unix_s is not None and unix_s <= self._after_s:
                 has_older = True
             elif _level(entry) in self._levels:
-                wanted.append(entry)
+                wanted.append(_Timed(unix_s, entry))
         return wanted[-ENTRIES_SENT - 1 :], has_older
 
 
 def _level(entry: Entry) -> str:
     """PostgreSQL logs the node's own checks as FATAL at every start and stop. They would bury the errors."""
-    is_own_check = _OWN_USER.search(entry.origin) and _AT_START_OR_STOP.match(entry.lines[0])
-    if entry.severity == "FATAL" and (is_own_check or _ROUTINE.match(entry.lines[0])):
+    is_own_check = _OWN_USER.search(entry.prefix) and _AT_START_OR_STOP.match(entry.message)
+    if entry.level == "FATAL" and (is_own_check or _ROUTINE.match(entry.message)):
         return "info"
-    return _LEVEL_OF.get(entry.severity, "error")
+    return _LEVEL_OF.get(entry.level, "error")
 
 
-def _newest_lines(member: str, found: list[Entry]) -> Iterator[LogLine]:
+def _newest_lines(member: str, found: list[_Timed]) -> Iterator[LogLine]:
     left_bytes = _ANSWER_LIMIT_BYTES
-    for entry in reversed(found[-ENTRIES_SENT:]):
-        text = "\n".join(entry.lines)
+    for unix_s, entry in reversed(found[-ENTRIES_SENT:]):
+        text = "\n".join([entry.message, *(f"{label}:  {part}" for label, part in entry.parts)])
         message = redacted(text[:_TEXT_LIMIT]) + ("…" if len(text) > _TEXT_LIMIT else "")
-        fields = {"origin": entry.origin, "message": message}
+        fields = {"origin": _TIME.sub("", entry.prefix, count=1).strip(), "message": message}
         left_bytes -= len(json.dumps(fields)) + len(member) + 120
         if left_bytes < 0:
             return
-        yield LogLine(member, _rfc_3339(entry.unix_s), _level(entry), entry.severity, fields)
+        yield LogLine(member, _rfc_3339(unix_s), _level(entry), entry.level, fields)
+
+
+def _unix_s(prefix: str, zones: list[tzinfo]) -> float | None:
+    """`zones` are the candidates for `log_timezone`."""
+    if not (found := _TIME.search(prefix)):
+        return None
+    if found[3]:
+        return float(found[3])
+    with suppress(ValueError, OverflowError):
+        written, name = found[1], found[2]
+        if name[0] in "+-":
+            return datetime.fromisoformat(f"{written}{name}").timestamp()
+        local = datetime.fromisoformat(written)
+        if name in {"UTC", "GMT"}:
+            return local.replace(tzinfo=UTC).timestamp()
+        # An abbreviation alone is ambiguous. It also tells the two readings of the hour that autumn repeats apart.
+        readings = [local.replace(tzinfo=zone, fold=fold) for zone in zones for fold in (0, 1)]
+        return next((each for each in readings if each.tzname() == name), local).timestamp()
+    return None
 
 
 def _rfc_3339(unix_s: float | None) -> str:
@@ -164,16 +188,13 @@ def _zones(settings: Mapping[str, str]) -> list[tzinfo]:
 
 def _collector_files(data_dir: Path, settings: Mapping[str, str]) -> tuple[str, list[Path]]:
     """Return the format, and the logging collector's files with the newest first."""
-    listed = (read_text(data_dir / "current_logfiles") or "").splitlines()
-    current = dict(line.split(" ", 1) for line in listed if " " in line and "\0" not in line)
-    form = next((form for form in _SUFFIXES if form in current), "")
-    if not form:
+    if (current := collector_file(data_dir)) is None:
         return "stderr", []
+    newest, form = current
     name = settings.get("log_filename", "postgresql-%Y-%m-%d_%H%M%S.log")
     if _SUFFIXES[form]:
         name = name.removesuffix(".log") + _SUFFIXES[form]
     pattern = re.compile(".+".join(map(re.escape, re.split("(?:%.)+", name))))
-    newest = data_dir / current[form]
     rotated = list[Path]()
     with suppress(OSError):
         rotated = [file for file in newest.parent.iterdir() if pattern.fullmatch(file.name) and file != newest]

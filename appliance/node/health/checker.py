@@ -1,10 +1,10 @@
 """Run the health checks in turn, at a cost that does not depend on the number of databases."""
 
+import re
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
-from pathlib import Path
 from typing import Any
 
 from appliance.cluster.redaction import hidden_message
@@ -17,11 +17,13 @@ from appliance.node.health.damage import Damage, cleared_s
 from appliance.node.health.databases import GONE, UNLOGGED_NAMED, Database, examine, unusable
 from appliance.node.health.logins import TOO_MANY_CONNECTIONS, Logins
 from appliance.node.health.reference import Reference
-from appliance.node.health.server_log import ServerLog, interrupted_waits
 from appliance.node.health.subscriptions import subscription_alerts
+from appliance.node.health.suspects import reports_damage
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.datadir.tablespaces import NotMountedError, check_mounted
+from appliance.postgres.log.entries import Entry
+from appliance.postgres.log.follower import LogReader, ServerLog
 from appliance.postgres.util.errors import PostgresError
 
 ROUND_S = 4.0
@@ -34,6 +36,7 @@ _BURST_S = 0.5
 _CONFIRM_S = 3.0
 _LASTING_S = 30.0
 _FAULTS_REPORTED = 8
+_INTERRUPTED = re.compile("canceling (the )?wait for synchronous replication")
 _BUSY = (TOO_MANY_CONNECTIONS, "57", "55P03", "40", "42704")
 """Also timeouts, shutdowns, conflicts with recovery, and dropped collations. The previous result stands."""
 
@@ -61,19 +64,27 @@ class Result:
     unlogged_bytes: int = 0
 
 
+def interrupts_wait(entry: Entry) -> bool:
+    """Recognize the warning about a commit that has stopped waiting for a standby."""
+    is_raised = entry.part("CONTEXT").partition("\n")[0].endswith(" at RAISE")
+    return entry.level == "WARNING" and not is_raised and _INTERRUPTED.match(entry.message) is not None
+
+
 class Checker:
     """Used by one thread."""
 
     def __init__(
-        self, config: NodeConfig, monitor: Monitor, log_file: Path, clock: Callable[[], float] = boottime_s
+        self, config: NodeConfig, monitor: Monitor, log: ServerLog, clock: Callable[[], float] = boottime_s
     ) -> None:
         self._monitor, self._clock, self._data_dir = monitor, clock, config.postgresql.data_dir
         self._managed = {config.tls.ca, config.server_tls.cert} if config.tls and config.server_tls else set()
         self._state_dir = config.state_dir
         self._reference = Reference(config.state_dir / "sort_orders.json")
-        self._damage = Damage(config.name, config.state_dir / "damage", self._data_dir, log_file)
+        self._damage = Damage(config.name, config.state_dir, self._data_dir)
         self._server, self._logins = Server(0, 0, leads=False), Logins(monitor, clock)
-        self._log, self._interrupted = ServerLog(self._data_dir, log_file), 0
+        self._damage_errors = LogReader(log, reports_damage)
+        self._interruptions = LogReader(log, interrupts_wait)
+        self._interrupted = 0
         self._facts: dict[str, Any] = {}
         self._server_due_s = self._round_due_s = 0.0
         self._turn, self._urgent = deque[str](), dict[str, None]()
@@ -83,7 +94,6 @@ class Checker:
         self._suspects: dict[str, bool] = {}
         """The databases with a fault, in the order of their next check, and whether it was seen twice."""
         self._since_s: dict[str, float] = {}
-        self._damaged: list[Fault] = []
         self._alerts: tuple[Alert, ...] = ()
         self._connections = deque[Alert | None]([None], maxlen=2)
         self._problem, self._server_unknown = "", False
@@ -116,7 +126,7 @@ class Checker:
         return _BURST_S if self._urgent else ROUND_S
 
     def _check_server(self) -> None:
-        leads, failures, prefix = self._server.leads, [], None
+        leads = self._server.leads
         for home in (self._monitor.database, "template1"):
             try:
                 with self._logins.session(home) as ask:
@@ -130,21 +140,25 @@ class Checker:
                 continue
             if facts["databases"] is not None:
                 self._list({name for name in facts["databases"] if "\N{REPLACEMENT CHARACTER}" not in name})
-            self._facts, self._server_unknown, failures = facts, False, facts["checksum_failures"]
-            prefix = facts["log_line_prefix"]
+            self._facts, self._server_unknown = facts, False
             self._connections.append(limits.connections_alert(facts, leads=leads))
             self._alerts = (
                 *(limits.wraparound_alerts(facts, self._logins, home) if leads else ()),
                 *(subscription_alerts(facts["restored"], self._logins, home) if leads else ()),
                 *limits.certificate_alerts(facts, self._data_dir, self._managed, leads=leads),
             )
+            self._check_log(facts)
             break
         else:
             self._server_unknown = True
         self._server_due_s = self._clock() + _SERVER_S * bool(self._facts)
+
+    def _check_log(self, facts: Mapping[str, Any]) -> None:
+        context = facts["log_line_prefix"], set(self._turn)
+        self._interrupted += sum(len(batch.entries) for batch in self._interruptions.news(*context))
+        logged = [entry for batch in self._damage_errors.news(*context) for entry in batch.entries]
         with suppress(OSError):  # the probe reports a broken disk
-            self._damaged = self._damage.faults(failures, prefix)
-            self._interrupted += interrupted_waits(self._log)
+            self._damage.check(logged, facts, self._logins, self._clock())
 
     def _list(self, names: set[str]) -> None:
         added = sorted(names.difference(self._turn))
@@ -182,7 +196,7 @@ class Checker:
         now_s, facts = self._clock(), self._facts
         complete = bool(facts) and not self._unchecked and not self._server_unknown
         certain = [
-            *self._damaged,
+            *self._damage.faults,
             *(fault for name, twice in sorted(self._suspects.items()) if twice for fault in self._found[name].faults),
         ]
         found = {fault.subject: fault for fault in (*certain, *self._host_faults(complete=complete))}
@@ -202,6 +216,7 @@ class Checker:
             interrupted_waits=self._interrupted,
             xid_age=xid_age,
             multixact_age=multixact_age,
+            suspects_damage=self._damage.is_suspected,
             unlogged=tuple(unlogged_tables[:UNLOGGED_NAMED]),
         )
         earlier, latest = self._connections[0], self._connections[-1]

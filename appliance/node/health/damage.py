@@ -1,36 +1,58 @@
-"""Notice damaged pages that PostgreSQL has met, and remember them: a crash resets its counters."""
+"""Notice damaged data that PostgreSQL has met, and remember it: a crash resets its counters."""
 
-import re
-from collections.abc import Iterator, Sequence
+import json
+import time
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 from appliance.cluster.integrity.values import NAME_A_SOURCE
+from appliance.cluster.json_values import from_json, to_json
 from appliance.cluster.state import ClusterState
-from appliance.frozen import replace
+from appliance.frozen import frozen, replace
 from appliance.ha.model.damage import NOTICED
 from appliance.ha.model.health import Fault, Health
-from appliance.node.health.server_log import CORRUPT_STATES, ServerLog, entries
+from appliance.node.health.logins import Logins
+from appliance.node.health.suspects import Layout, Suspect, named_pages, named_relations, page_fault, table_fault
+from appliance.postgres.log.entries import Entry
+from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, write_atomically
 from appliance.words import counted
 
-_CORRUPTION = re.compile(
-    r"invalid page in block \d+ of relation [\w/\"]+|could not read blocks? [\d.]+ in file [\w/.\"]+: (read only|Input)"
-    r"|index \".{1,63}\" contains (unexpected zero|corrupted) page|compressed \w* ?data is corrupt"
-    r"|found (xmin|xmax|multixact) \d+ from before rel\w+|failed to re-find parent key|corrupted (page|line) pointer"
-    r"|right sibling's left-link doesn't match|unexpected chunk (number|size)|could not access status of transaction"
-)
-"""For a log whose lines have no SQLSTATE."""
-_INVALID = re.compile(r"\d+ (checksum failures|invalid page)")
-_ABSENT = re.compile(r"\d+ (could not read block|index .* unexpected zero page)")
+_COUNTED = "checksum failures"
+_ANYWHERE = Suspect()
+_KEPT = 64
+_TIME_LIMIT_S = 1.0
+"""No further lookup or check starts after this time, because the other health checks wait meanwhile."""
+_TABLE_AGAIN_S = 60.0
 
 
-def forget_pages(state_dir: Path, *, repaired: bool) -> None:
-    """Forget the errors about pages so far, after `verify` or `repair` has found this member sound."""
-    record = read_text(state_dir / "damage")
-    if record is None or _INVALID.match(record) or (repaired and _ABSENT.match(record)):
-        (state_dir / "damage.cleared").touch()
-        (state_dir / "damage").unlink(missing_ok=True)
+@frozen
+class _Case:
+    suspect: Suspect
+    logged_s: float
+    """Unix time"""
+    fault: str = ""
+    """what the node's own check has found"""
+
+
+def forget_pages(state_dir: Path) -> None:
+    """Forget the checksum failures and the unconfirmed errors so far, after `verify` or `repair` has found nothing."""
+    (state_dir / "damage.cleared").touch()
+    (state_dir / "damage").unlink(missing_ok=True)
+
+
+def suspect_pages(state_dir: Path) -> tuple[tuple[str, int], ...]:
+    """Return the path and block of each page that `verify` should compare first."""
+    return tuple(sorted((case.suspect.path, case.suspect.block) for case in _stored(state_dir) if case.suspect.path))
+
+
+def _stored(state_dir: Path) -> tuple[_Case, ...]:
+    with suppress(ValueError):
+        cases: tuple[_Case, ...] = from_json(tuple[_Case, ...], json.loads(read_text(state_dir / "suspects") or "[]"))
+        return cases
+    return ()
 
 
 def cleared_s(state_dir: Path) -> float:
@@ -56,41 +78,90 @@ def with_known_damage(health: Health, state: ClusterState, member: str) -> Healt
 
 
 class Damage:
-    def __init__(self, member: str, record: Path, data_dir: Path, log_file: Path) -> None:
-        self._member, self._record, self._data_dir, self._log_file = member, record, data_dir, log_file
-        self._log = ServerLog(data_dir, log_file)
-        self._directory = ""
-        self._prefix: str | None = None
+    """Used by one thread."""
 
-    def faults(self, checksum_failures: Sequence[str], prefix: str | None) -> list[Fault]:
-        """`checksum_failures`: the databases that count some. The record ends with its data directory.
+    def __init__(self, member: str, state_dir: Path, data_dir: Path) -> None:
+        self._member = member
+        self._state_dir = state_dir
+        self._data_dir = data_dir
+        self._cases = {case.suspect: case for case in _stored(state_dir)}
+        self._table_due_s: dict[Suspect, float] = {}
+        self.faults: list[Fault] = []
 
-        `prefix`: log_line_prefix, if the server has just told it.
-        """
-        unchanged_prefix, self._prefix = prefix if prefix == self._prefix else None, prefix
-        directory = str(self._data_dir.stat().st_ino)
-        if directory != self._directory:  # the log so far may be about the previous one
-            self._directory, self._log = directory, ServerLog(self._data_dir, self._log_file)
-        logged = next(iter([each for news in self._log.news() for each in corruption_in(*news, unchanged_prefix)]), "")
-        recorded_for, _, evidence = (read_text(self._record) or "").partition(" ")
-        if recorded_for != directory:
-            self._record.unlink(missing_ok=True)
-            evidence = f"checksum failures in {', '.join(checksum_failures)}" if checksum_failures else logged
-            if evidence:
-                with suppress(OSError):
-                    write_atomically(self._record, f"{directory} {evidence}")
+    @property
+    def is_suspected(self) -> bool:
+        """The log has reported damage that the checks here could neither confirm nor rule out."""
+        return bool(self._cases) and not self.faults
+
+    def check(self, logged: list[Entry], facts: Mapping[str, Any], logins: Logins, now_s: float) -> None:
+        """Check what these errors name, and what was found damaged before. `facts` are of `limits.SERVER`."""
+        before = tuple(self._cases.values())
+        evidence = self._counted_failures(facts["checksum_failures"])
+        for suspect in _suspects(logged, logins):
+            self._cases[suspect] = replace(self._cases.pop(suspect, _Case(suspect, 0.0)), logged_s=time.time())
+        self._examine(Layout(self._data_dir, *facts["page_layout"]), logins, now_s)
+        self._keep(before)
+        evidence = next((case.fault for case in self._cases.values() if case.fault), evidence)
         hint = (
-            f"check its storage, and run `appliance verify`; if that finds nothing, run"
-            f" `appliance reinit {self._member}` on a standby, or repair the object and delete {self._record}"
+            "check its storage, and run `appliance verify`; if that finds nothing, repair the object, or run"
+            f" `appliance reinit {self._member}` on a standby"
         )
-        fault = Fault("data.damaged", f"damage {self._member}", f"{NOTICED} ({evidence})", hint, from_log=True)
-        return [fault] if evidence else []
+        found = Fault("data.damaged", f"damage {self._member}", f"{NOTICED} ({evidence})", hint, from_log=True)
+        self.faults = [found] if evidence else []
+
+    def _examine(self, layout: Layout, logins: Logins, now_s: float) -> None:
+        """Check the cases in turn, as far as the time reaches. Pages take least, so they come first."""
+        until_s = time.monotonic() + _TIME_LIMIT_S
+        self._table_due_s = {table: due_s for table, due_s in self._table_due_s.items() if due_s > now_s}
+        for suspect, case in sorted(self._cases.items(), key=lambda item: not item[0].path):
+            if suspect == _ANYWHERE or suspect in self._table_due_s or time.monotonic() > until_s:
+                continue
+            if suspect.path:
+                fault = page_fault(layout, suspect)
+            else:
+                fault = table_fault(logins, suspect)
+                self._table_due_s[suspect] = now_s + _TABLE_AGAIN_S
+            is_left_to_verify = fault is None and suspect.table and not case.fault
+            if fault == "" or is_left_to_verify:
+                del self._cases[suspect]
+            else:
+                self._cases[suspect] = replace(case, fault=fault or "")
+
+    def _keep(self, before: tuple[_Case, ...]) -> None:
+        """Store the confirmed cases, and the newest others that no verify has ruled out."""
+        since_s = cleared_s(self._state_dir)
+        cases = (case for case in self._cases.values() if case.fault or case.logged_s > since_s)
+        kept = tuple(sorted(cases, key=lambda case: (bool(case.fault), case.logged_s))[-_KEPT:])
+        self._cases = {case.suspect: case for case in kept}
+        if kept != before:
+            with suppress(OSError):
+                write_atomically(self._state_dir / "suspects", json.dumps(to_json(kept)))
+
+    def _counted_failures(self, databases: Sequence[str]) -> str:
+        """`databases` are those in which the server counts checksum failures. The record ends with its directory."""
+        record, directory = self._state_dir / "damage", str(self._data_dir.stat().st_ino)
+        recorded_for, _, evidence = (read_text(record) or "").partition(" ")
+        if recorded_for == directory and evidence.startswith(_COUNTED):
+            return evidence
+        if recorded_for == directory:  # 0.6.0 has taken it from the log
+            self._cases |= {each: _Case(each, time.time()) for each in (*named_pages(evidence), _ANYWHERE)}
+        record.unlink(missing_ok=True)
+        if not databases:
+            return ""
+        evidence = f"{_COUNTED} in {', '.join(databases)}"
+        with suppress(OSError):
+            write_atomically(record, f"{directory} {evidence}")
+        return evidence
 
 
-def corruption_in(log: str, form: str, prefix: str | None = None) -> Iterator[str]:
-    """Describe each corruption error. Statements and values that only quote one do not count."""
-    has_errors = "ERROR" in log or "FATAL" in log or "PANIC" in log
-    for level, state, message in entries(log, form, prefix) if has_errors else ():
-        known = _CORRUPTION.match(message)
-        if level in {"ERROR", "FATAL", "PANIC"} and (known or state in CORRUPT_STATES):
-            yield known[0] if known else f"SQLSTATE {state} in the log"
+def _suspects(logged: list[Entry], logins: Logins) -> set[Suspect]:
+    found, until_s = set[Suspect](), time.monotonic() + _TIME_LIMIT_S
+    for entry in dict.fromkeys(entry._replace(prefix="", pid=0) for entry in logged):
+        if pages := named_pages(entry.message):
+            found.update(pages if len(found) < _KEPT**2 else [_ANYWHERE])
+            continue
+        found.add(_ANYWHERE)  # a view or a function can hide the table
+        if entry.database and time.monotonic() < until_s:
+            with suppress(PostgresError):
+                found.update(named_relations(logins, entry))
+    return found

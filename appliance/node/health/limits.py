@@ -27,6 +27,7 @@ SELECT json_build_object(
   'restored', ARRAY({subscriptions.MARKED}),
   'no_checksums', current_setting('data_checksums') = 'off',
   'log_line_prefix', current_setting('log_line_prefix'),
+  'page_layout', ARRAY(SELECT setting::int FROM pg_settings WHERE name IN ('block_size', 'segment_size') ORDER BY name),
   'checksum_failures', ARRAY(
     SELECT datname FROM (SELECT oid, datname FROM valid UNION ALL SELECT 0, 'the shared catalogs') AS counted
     WHERE pg_stat_get_db_checksum_last_failure(oid) > to_timestamp($2::float8) ORDER BY oid LIMIT 3),

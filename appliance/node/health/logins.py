@@ -6,10 +6,12 @@ import struct
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from appliance.ha.model.observation import FailedLogins
+from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.conninfo import HEALTH_CHECK
 from appliance.postgres.client.long_statement import ask_yielding
 from appliance.postgres.client.monitor import Monitor
@@ -18,7 +20,7 @@ from appliance.postgres.config.unix_socket import socket_file
 from appliance.postgres.util.errors import PostgresError
 
 Ask = Callable[..., Any]
-"""Runs a query with text parameters, and returns its one JSON value."""
+"""Runs a query with text parameters, and returns its one JSON value, or None without a row."""
 TOO_MANY_CONNECTIONS = "53300"
 HOST_ERRORS = ("58", "XX", "53000", "53100", "53200", "42501")
 """System errors, corruption, exhausted resources, and file permissions. A superuser needs no other permission."""
@@ -56,9 +58,7 @@ class Logins:
             raise self._count(database, self._refusal[1]) or error from None
         self._failed_s, self.failed, self._worked = {}, None, True
         with closing(wire):
-            yield lambda sql, *parameters: json.loads(
-                ask_yielding(wire, sql, parameters, _WAIT_LIMIT_S)[0][0] or "null"
-            )
+            yield partial(_ask, wire)
 
     def _count(self, database: str, fields: dict[str, str]) -> PostgresError | None:
         if not fields:
@@ -73,6 +73,11 @@ class Logins:
         elif error.sqlstate == TOO_MANY_CONNECTIONS:
             self._failed_s, self.failed = {}, None
         return error
+
+
+def _ask(wire: SqlConnection, sql: str, *parameters: str) -> Any:
+    rows = ask_yielding(wire, sql, parameters, _WAIT_LIMIT_S)
+    return json.loads(rows[0][0] or "null") if rows else None
 
 
 def _error_fields(given: dict[str, str]) -> dict[str, str]:

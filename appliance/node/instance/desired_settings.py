@@ -129,7 +129,8 @@ class DesiredSettings:
         elif (timeline := replayed_timeline(state, self._config.name, self.conditions.pledge)) is not None:
             restore = archive.filtered(replay_command(self._config, state, policy), timeline)
             parameters |= {"recovery_min_apply_delay": "0", "wal_retrieve_retry_interval": f"{RETRY_S}s"}
-            parameters |= {"log_error_verbosity": "default", "lc_messages": "C"}  # the log names a record that fails
+            # The log names a record that fails. In the prefix, the names of a refused login could imitate that.
+            parameters |= {"log_error_verbosity": "default", "lc_messages": "C", "log_line_prefix": "%m [%p] %q-@- "}
         settings = Settings(
             cluster_name=self._config.name,
             port=section.port,

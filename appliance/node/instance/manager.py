@@ -21,6 +21,7 @@ from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.check_settings import remove_leftovers
 from appliance.postgres.config.include import OVERRIDE_FILE
 from appliance.postgres.datadir.swap import settle
+from appliance.postgres.log.follower import ServerLog
 from appliance.postgres.util.binaries import Binaries
 
 
@@ -32,6 +33,7 @@ class LocalPostgres:
         self.monitor = monitor
         self.data_dir = config.postgresql.data_dir
         self.log_file = config.state_dir / "postgres.log"
+        self.log = ServerLog(self.data_dir, self.log_file)
         self.installation = Installation(config, binaries, monitor)
         self.citus = Access(config)
         self.commit_wait = CommitWaitModule(config.state_dir)

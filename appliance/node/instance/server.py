@@ -39,7 +39,6 @@ from appliance.postgres.datadir.control import ControlData
 from appliance.postgres.datadir.directory import postmaster_pid, remove_stale_lock
 from appliance.postgres.datadir.tablespaces import check_mounted, make_missing
 from appliance.postgres.util.files import remove_durably
-from appliance.postgres.util.log_errors import last_words
 from appliance.postgres.util.process_io import parent
 from appliance.postgres.wal.listing import WalFiles
 from appliance.postgres.wal.partial_segments import remove_shadows
@@ -145,14 +144,16 @@ class Server:
         """Write the files and start the postmaster under the guard."""
         check_mounted(self._data_dir, self._installation.binaries.major)
         write_settings(self._data_dir, settings, floor, self._files.override_file)
-        make_missing(self._data_dir, last_words(self._log_file, self.log_begin, self._data_dir))
+        failed = self._desired.conditions.failed_start
+        if failed is not None and failed.record_lsn:
+            make_missing(self._data_dir, failed.error)
         self._config.postgresql.socket_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._guard.clean(self._data_dir)
         remove_stale_lock(self._data_dir, settings.socket)
         remove_shadows(self._data_dir / "pg_wal")
         self.mark_log()
         env = {**server_environment(), "PGDATA": str(self._data_dir)}  # as pg_ctl does, for archive scripts
-        binaries, failed = self._installation.binaries, self._desired.conditions.failed_start
+        binaries = self._installation.binaries
         argv = server_argv(binaries, self._data_dir, settings, floor)
         inputs = (argv, settings.parameters, settings.hba, self._installation.configuration.last_good.start_digest)
         omitted = self._blame.before_start(inputs, failed, disk_is_full=self._desired.conditions.disk_is_full)

@@ -15,11 +15,11 @@ from appliance.postgres.config.check_values import refused_values
 from appliance.postgres.config.private_server import single_user
 from appliance.postgres.config.settings import Settings, check_settings, effective, server_environment
 from appliance.postgres.config.trial_start import TRIAL_LOG, try_start
+from appliance.postgres.log.errors import plain
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.cgroups import physical_memory_bytes, usable_memory_bytes
 from appliance.postgres.util.errors import PostgresError, SettingsError
 from appliance.postgres.util.files import read_text
-from appliance.postgres.util.log_errors import plain
 from appliance.postgres.util.subprocesses import run
 
 _LIMIT_S = 20.0

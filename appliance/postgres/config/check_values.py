@@ -8,9 +8,9 @@ from tempfile import TemporaryDirectory
 
 from appliance.postgres.config.auto_conf import AUTO_CONF
 from appliance.postgres.config.settings import Settings, check_settings, parameter_lines
+from appliance.postgres.log.errors import plain
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError, SettingsError
-from appliance.postgres.util.log_errors import plain
 from appliance.postgres.util.subprocesses import run
 
 _LIMIT_S = 5.0

@@ -16,10 +16,10 @@ from pathlib import Path
 
 from appliance.frozen import frozen
 from appliance.postgres.config.settings import directory_options, server_environment
+from appliance.postgres.log.errors import last_words
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text
-from appliance.postgres.util.log_errors import last_words
 from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import kill, run
 

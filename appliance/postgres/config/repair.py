@@ -10,10 +10,10 @@ from pathlib import Path
 from appliance.frozen import frozen
 from appliance.postgres.config.auto_conf import AUTO_CONF
 from appliance.postgres.config.include import MAIN_FILE, has_active_writer
+from appliance.postgres.log.errors import plain
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, replace_content
-from appliance.postgres.util.log_errors import plain
 from appliance.postgres.util.subprocesses import run
 
 DISABLED = "# pg-appliance: PostgreSQL refused this line: "

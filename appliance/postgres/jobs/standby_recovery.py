@@ -12,9 +12,9 @@ from appliance.postgres.config.private_server import PrivateServer, abort, shut_
 from appliance.postgres.config.settings import needed, write_standby_signal
 from appliance.postgres.datadir.control import ControlData
 from appliance.postgres.datadir.logical_slots import logical_slots
+from appliance.postgres.log.errors import last_words
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError, RewindError
-from appliance.postgres.util.log_errors import last_words
 
 RECOVERY = {"wal_keep_size": "1000000GB", "recovery_init_sync_method": "syncfs"}
 """pg_rewind reads back to the last checkpoint before the fork, so recovery must remove no WAL."""

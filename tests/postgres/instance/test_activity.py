@@ -14,8 +14,8 @@ from appliance.features.activity.messages import Signal, TerminateSelected
 from appliance.features.activity.rules.locks import CONFLICTS, blocker_trees
 from appliance.features.activity.rules.sequences import sequence_alerts, with_use
 from appliance.features.activity.sampler import Sampler
-from appliance.node.health.server_log import ServerLog
 from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.log.follower import ServerLog
 from tests.harness.incidents import ORDERS, Sessions, error_of, pid_of
 from tests.lab.host import wait_until
 

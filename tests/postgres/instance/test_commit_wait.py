@@ -12,11 +12,12 @@ import pytest
 from appliance.features.commit_wait import build as building
 from appliance.ha.model.commit_wait import CommitWait
 from appliance.ha.model.observation import FailedStart
-from appliance.node.health.server_log import ServerLog, interrupted_waits
+from appliance.node.health.checker import interrupts_wait
 from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.watches.activity import ActivityWatch
 from appliance.postgres.config import modules
 from appliance.postgres.config.settings import NOBODY
+from appliance.postgres.log.follower import LogReader, ServerLog
 from appliance.postgres.util.errors import PostgresError
 from tests.harness import commit_wait as built
 from tests.harness.processes import alive
@@ -133,13 +134,19 @@ def test_interrupted_waits_are_counted_without_the_module(copies):
     table(one)
     load(one, 1, NOBODY)
     checkpointed(one)
-    assert interrupted_waits(log := ServerLog(one.data_dir, one.root / "log")) == 0
+    log = LogReader(ServerLog(one.data_dir, one.root / "log"), interrupts_wait)
+
+    def interrupted_waits():
+        return sum(len(batch.entries) for batch in log.news(None))
+
+    assert interrupted_waits() == 0
+    one.sql("DO $$ BEGIN RAISE WARNING 'canceling wait for synchronous replication'; END $$")
     wait_for(one.monitor.commits_wait)
     for number in (signal.SIGINT, signal.SIGTERM):
         os.kill(int((client := waiting_client(one)).pid), number)
         client.ended()
     Client(one, "", "SELECT 'WARNING:  canceling wait for synchronous replication'::int").ended()
-    assert (interrupted_waits(log), interrupted_waits(log), one.value(ROWS)) == (2, 0, "2")
+    assert (interrupted_waits(), interrupted_waits(), one.value(ROWS)) == (2, 0, "2")
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ import pytest
 
 from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.features.activity.sampler import Sampler
-from appliance.node.health.server_log import ServerLog
+from appliance.postgres.log.follower import ServerLog
 
 SCHEMA = """
 CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n > 0)); INSERT INTO t VALUES (1, 1); GRANT ALL ON t TO PUBLIC;

@@ -3,49 +3,15 @@
 import os
 import shutil
 from contextlib import ExitStack, suppress
-from dataclasses import replace
 
 import psycopg
 import pytest
 
-from appliance.config.model import NodeConfig
-from appliance.node.health.checker import Checker, Server
+from appliance.node.health.damage import forget_pages
 from appliance.postgres.util.errors import PostgresError
 from tests.harness import host_faults
 from tests.harness.certificates import Certificates
-
-
-class Checks:
-    def __init__(self, member):
-        self.member, self.now_s = member, 100.0
-        self.restart_node()
-
-    def restart_node(self):
-        member = self.member
-        document = {"name": "n1", "cluster": "shop", "members": {"n1": "127.0.0.1:7400"}, "state_dir": str(member.root)}
-        self.checker = Checker(NodeConfig.read(document), member.monitor, member.root / "log", lambda: self.now_s)
-
-    def restart_server(self, **parameters):
-        member = self.member
-        member.stop()
-        member.settings = replace(member.settings, parameters={**member.settings.parameters, **parameters})
-        member.start()
-
-    def after(self, seconds=20, reference=None):
-        """Return the faults and alerts by code. With a reference, check as a standby does."""
-        until_s, member = self.now_s + seconds, self.member
-        while self.now_s < until_s:
-            self.now_s += self.checker.step(Server(member.process.pid, member.binaries.major, not reference, reference))
-        self.result = self.checker.result
-        return {each.code: each for each in (*self.result.health.faults, *self.result.alerts)}
-
-    def session(self, database="shop"):
-        return psycopg.connect(self.member.monitor.conninfo(dbname=database), autocommit=True)
-
-    def sql(self, *statements):
-        with self.session() as session:
-            for statement in statements:
-                session.execute(statement)
+from tests.postgres.instance.health_checks import Checks
 
 
 @pytest.fixture
@@ -132,7 +98,7 @@ def test_missing_files_and_damage_are_faults(checks, root):
     member.start()
     checks.restart_node()
     assert checks.after(1).keys() == {"data.damaged"}
-    (member.root / "damage").unlink()
+    forget_pages(member.root)
     assert checks.after() == {}
 
 

@@ -25,8 +25,8 @@ from appliance.postgres.client.monitor import ORDER_LIMIT_S
 from appliance.postgres.config.settings import settings_differ
 from appliance.postgres.datadir.control import ControlState
 from appliance.postgres.datadir.directory import inspect, processes_in
+from appliance.postgres.log.errors import plain
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.log_errors import plain
 from appliance.postgres.wal.segments import oldest_lsn
 from tests.harness.observer import observer_of
 from tests.postgres.instance.commits import stopped

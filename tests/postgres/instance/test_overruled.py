@@ -17,8 +17,8 @@ from appliance.ha.model.observation import Notes
 from appliance.node.instance.manager import LocalPostgres
 from appliance.postgres.datadir.logical_slots import logical_slots
 from appliance.postgres.datadir.tablespaces import make_missing
+from appliance.postgres.log.errors import last_words
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.log_errors import last_words
 from tests.harness.observer import observer_of
 
 NAMES = 'ANY 1 ("pg2", "pg3")'

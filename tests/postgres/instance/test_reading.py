@@ -7,7 +7,7 @@ import psycopg
 import pytest
 
 from appliance.cluster.dsn import dsn
-from appliance.postgres.util.log_errors import last_words
+from appliance.postgres.log.errors import last_words
 from appliance.postgres.wal.segments import segment_name
 
 SEGMENT_BYTES = 16 << 20

@@ -24,7 +24,7 @@ def parameters(host, server):
 
 
 def surveyed(one):
-    return survey(Database(str(one.root), one.port, one.binaries.major), SMALL, one.root / "log", ())
+    return survey(Database(str(one.root), one.port, one.binaries.major), SMALL, (one.root / "log", "stderr"), ())
 
 
 def test_a_tuned_server_starts_and_its_wal_names_dropped_tables(copies, server):

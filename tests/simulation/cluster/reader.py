@@ -13,6 +13,7 @@ from appliance.node.instance.convert import instance_seen, postmaster_seen, star
 from appliance.node.instance.readings import Details, ServerReading, SettingsReading, Upkeep
 from appliance.node.instance.watches import latent_faults, replay, starts
 from appliance.postgres.config.settings import NOBODY
+from appliance.postgres.log.errors import Ending
 from tests.simulation.cluster.wal import lsn_of
 from tests.simulation.raft.checks import Violation
 
@@ -30,13 +31,7 @@ def lent(clock):
 
     with (
         patch.object(replay, "_used_by_startup", used_by_startup),
-        patch.multiple(
-            starts,
-            crash_cause=lambda *_: "",
-            failed_record=lambda *_: 0,
-            failed_in_recovery=lambda *_: False,
-            last_words=lambda *_: "could not create any TCP/IP sockets",
-        ),
+        patch.object(starts, "ending", lambda *_: Ending("could not create any TCP/IP sockets", in_recovery=False)),
     ):
         yield
 

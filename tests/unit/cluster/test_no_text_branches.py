@@ -20,19 +20,28 @@ EXCEPTIONS = {
     "features/activity/rules/error_kinds.py": {"current transaction is aborted", 'role ".*" does not exist', '_pkey"'},
     "features/backup/recovery/load.py": {"EVENT TRIGGER ", "; it is incomplete: "},  # the last is a stored marker
     "features/integrity/task.py": {"heap table"},
+    "features/tune/server.py": {"checkpoints are occurring too frequently", 'parameter "max_wal_size" changed'},
     "features/router/process/refusals.py": {'database ".*" does not exist'},
     "node/routing/control.py": {"not found", "not paused"},
     "node/source/hosts.py": {"already exists"},
     "postgres/config/check_values.py": {"unrecognized configuration parameter"},
     "postgres/jobs/basebackup.py": {"No space left on device"},
     "postgres/jobs/source.py": {"Permission denied"},
-    "postgres/util/log_errors.py": {"ending log output", "redirecting log output"},
+    "postgres/log/errors.py": {
+        ") was terminated by signal ",
+        'could not write external PID file ""',
+        "database system was ",
+        "ending log output",
+        "redirecting log output",
+        "specified neither primary_conninfo nor restore_command",
+    },
     # Keys, names, and the header of a file.
     "cli/handlers/dsn_sites.py": {"# The CAs of two linked sites, for clients. Never use this file as tls.ca.\n"},
     "features/declared/service.py": {"roles and databases"},
     "features/sessions/service.py": {"pool_full"},
     "features/withdrawals/journal.py": {"EARLIER EXPIRY", "NEW PASSWORD"},
     "features/withdrawals/rules.py": {"ADMIN OPTION"},
+    "node/health/damage.py": {"checksum failures"},  # as it is stored
     "node/membership/join_client.py": {"join.incomplete"},
     "node/routing/sessions.py": {  # SQL, as it is stored in PgBouncer's file
         "SET LOCAL exit_on_error = on; SHOW appliance.session_module",

@@ -9,6 +9,7 @@ from functools import lru_cache
 from typing import NamedTuple
 
 from appliance.features.activity.rules.intents import code_of
+from appliance.postgres.log.entries import Entry
 
 
 class Nature(Enum):
@@ -30,20 +31,6 @@ class Nature(Enum):
 class Kind(NamedTuple):
     name: str
     nature: Nature
-
-
-class Entry(NamedTuple):
-    """An error in PostgreSQL's log. What the log does not have is empty. Never report its texts."""
-
-    message: str
-    state: str = ""
-    is_fatal: bool = False
-    pid: int = 0
-    database: str = ""
-    role: str = ""
-    context: str = ""
-    statement: str = ""
-    detail: str = ""
 
 
 MISSING_DATABASE = "invalid_catalog_name"
@@ -139,14 +126,14 @@ def classify(entry: Entry, *, has_context: bool = True) -> Kind | None:
     """
     if entry.state == "25P02" or entry.message.startswith(_AFTERMATH):
         return AFTERMATH
-    if _AT_RAISE.match(entry.context):  # it can have any SQLSTATE and any text
+    if _AT_RAISE.match(entry.part("CONTEXT")):  # it can have any SQLSTATE and any text
         return _RAISED
     kind = _listed(entry.message, entry.state)
-    if entry.is_fatal:
+    if entry.level == "FATAL":
         return _of_ended_session(entry, kind)
     if kind is None:
         kind = _unlisted(entry.state, has_context=has_context)
-    code = code_of(entry.statement)
+    code = code_of(entry.part("STATEMENT"))
     if _MONITORING.search(code) or _MIGRATION.search(code):
         return None
     if kind == _BY_STATE["23505"] and _has_generated_key(entry, code):
@@ -161,10 +148,10 @@ def classify(entry: Entry, *, has_context: bool = True) -> Kind | None:
 
 def _has_generated_key(entry: Entry, code: str) -> bool:
     """Return whether the server has chosen the duplicate primary key itself, which no application expects."""
-    key = _INTEGER_KEY.match(entry.detail)
+    key = _INTEGER_KEY.match(entry.part("DETAIL"))
     columns = _INSERT_COLUMNS.match(code)
     # With a context, the error is that of a trigger's statement.
-    if key is None or columns is None or entry.context or not entry.message.endswith('_pkey"'):
+    if key is None or columns is None or entry.part("CONTEXT") or not entry.message.endswith('_pkey"'):
         return False
     is_single_row = int(key[2]) <= 1  # a constant default keeps such a table from getting a second row
     return not is_single_row and key[1].lower() not in re.findall(r"\w+", columns[1])

@@ -42,11 +42,12 @@ from appliance.postgres.datadir.lost import lost
 from appliance.postgres.datadir.swap import replaced
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.runner import job_mark
+from appliance.postgres.log.entries import entries
+from appliance.postgres.log.errors import last_words
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.cgroups import spare_memory_bytes
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text
-from appliance.postgres.util.log_errors import last_words
 from appliance.postgres.wal.archive_spool import end_prefetch, prefetching
 from appliance.postgres.wal.archive_status import segment_start
 from appliance.postgres.wal.timeline_history import (
@@ -153,7 +154,9 @@ class Replay:
 
     def last_commit(self) -> str:
         """Describe the last commit that `promoted` replayed. Raises PostgresError if it is after the target."""
-        found, target = _LAST_TRANSACTION.search(read_text(self._file("postgres.log")) or ""), self.plan.target
+        logged = entries(read_text(self._file("postgres.log")) or "")
+        found = next(filter(None, (_LAST_TRANSACTION.match(entry.message) for entry in logged)), None)
+        target = self.plan.target
         if found is None:
             return f"the last commit restored is in backup {self.plan.backup.label}"
         if target.kind == "time" and datetime.fromisoformat(found[1]).timestamp() > target.unix_s:

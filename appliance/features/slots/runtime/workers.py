@@ -8,8 +8,8 @@ from appliance.frozen import frozen
 from appliance.node.features.service import IsCurrent, Job, Runtime
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
+from appliance.postgres.log.errors import plain
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.log_errors import plain
 
 ROUND = "round"
 """The job that collects the results."""

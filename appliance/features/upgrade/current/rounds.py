@@ -26,9 +26,9 @@ from appliance.node.leader.coordinator import PROPOSE_LIMIT_S
 from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.node.runtime.cluster_access import Applied, Unanswered
 from appliance.postgres.jobs.upgrade_directory import WorkDirectory
+from appliance.postgres.log.errors import last_complaint
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.log_errors import last_complaint
 
 JOB, VIEWS_JOB = "keep current", "copy views"
 _EVERY_S = 2.0

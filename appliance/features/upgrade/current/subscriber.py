@@ -22,10 +22,10 @@ from appliance.postgres.datadir.control import ControlState, read_control
 from appliance.postgres.datadir.directory import processes_in
 from appliance.postgres.datadir.incarnation import stored_incarnation
 from appliance.postgres.jobs.upgrade_directory import WorkDirectory
+from appliance.postgres.log.errors import last_words
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, remove_durably, write_atomically
-from appliance.postgres.util.log_errors import last_words
 
 _SETTINGS = {
     "shared_preload_libraries": "", "autovacuum": "on", "wal_retrieve_retry_interval": "1s", "wal_writer_delay": "20ms",

@@ -16,8 +16,8 @@ from appliance.postgres.config.auto_conf import AUTO_CONF
 from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.config.include import MAIN_FILE
 from appliance.postgres.config.repair import DISABLED
+from appliance.postgres.log.errors import last_complaint
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.log_errors import last_complaint
 
 LOOK_AGAIN_S = 10.0
 _NO_CONNECTIONS = "SELECT FROM pg_database WHERE datname = 'postgres' AND (datconnlimit = 0 OR NOT datallowconn)"

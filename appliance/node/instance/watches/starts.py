@@ -7,7 +7,7 @@ from pathlib import Path
 
 from appliance.guard.client import GuardStatus
 from appliance.ha.model.observation import FailedStart
-from appliance.postgres.util.log_errors import crash_cause, failed_in_recovery, failed_record, last_words
+from appliance.postgres.log.errors import ending
 
 _FAILED = 1
 """The exit code of a postmaster that failed to start, or whose child crashed. A kill or a shutdown gives another."""
@@ -40,16 +40,14 @@ class StartWatch:
         elif refused:
             self._failed(refused, now_s)
         elif ended is not None and ended.pid != self._pid and ended.code == _FAILED:
-            log = (self._log_file, log_begin, self._data_dir)
-            cause = crash_cause(*log)
+            logged = ending(self._log_file, log_begin, self._data_dir, ended.pid)
             # A new node process has not seen the server respond. A failed start ends with the startup process.
-            crashed = self._ran or (bool(cause) and not cause.startswith("startup process"))
-            record_lsn = failed_record(*log)
-            error = cause if crashed and not record_lsn else last_words(*log)
+            crashed = self._ran or (bool(logged.crash) and not logged.crash.startswith("startup process"))
+            error = logged.crash if crashed and not logged.record_lsn else logged.words
             self._failed(error, now_s, crashed=crashed)
-            self._record_lsn = record_lsn
-            verdict = failed_in_recovery(*log)
-            self._in_recovery = self._in_a_row >= _UNEXPLAINED_FAILURES if verdict is None else verdict
+            self._record_lsn = logged.record_lsn
+            is_unexplained = logged.in_recovery is None and self._in_a_row >= _UNEXPLAINED_FAILURES
+            self._in_recovery = logged.in_recovery or is_unexplained
         self._ran = answered or (self._ran and (ended is None or ended.pid == self._pid))
         self._pid = ended.pid if ended is not None else self._pid
         if not self._in_a_row:

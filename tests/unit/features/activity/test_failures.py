@@ -2,19 +2,17 @@
 
 import csv
 import io
-import json
-from random import Random
 
 import pytest
 
 from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.features.activity.blind_spots import blind_spots
-from appliance.features.activity.log_errors import read_failures
-from appliance.features.activity.log_formats import csv_entries, json_entries, stderr_entries
-from appliance.features.activity.rules.error_kinds import Entry, classify
+from appliance.features.activity.log_errors import is_client_error, read_failures
+from appliance.features.activity.rules.error_kinds import classify
 from appliance.features.activity.rules.failures import Transactions
 from appliance.features.activity.rules.sample import Client, Counters, Failure, Logging
-from appliance.node.health.server_log import ServerLog
+from appliance.postgres.log.entries import Entry, entries
+from appliance.postgres.log.follower import LogReader, ServerLog
 
 DEFAULT = ActivityPolicy()
 OURS = "%m [%p] %q%u@%d "
@@ -26,8 +24,9 @@ PASSWORD = 'password authentication failed for user "app"'
 POOL = tuple(Client(pid, "shop", "app") for pid in range(1, 5))
 
 
-def errors(message, times, database="shop", pids=(1, 2, 3, 4), **entry):
-    kind = classify(Entry(message, **entry))
+def errors(message, times, database="shop", pids=(1, 2, 3, 4), state="", is_fatal=False, **parts):
+    labelled = tuple((label.upper(), text) for label, text in parts.items())
+    kind = classify(Entry(message, "FATAL" if is_fatal else "ERROR", state, parts=labelled))
     return [Failure(database, "app", pid, kind, hash(message), 0, times / len(pids)) for pid in pids if kind]
 
 
@@ -179,8 +178,8 @@ def test_an_error_is_seen_although_its_statement_exceeds_the_read_limit(tmp_path
     file = tmp_path / "server.log"
     file.write_text("")
     (tmp_path / "current_logfiles").write_text(f"{form} server.log\n")
-    log = ServerLog(tmp_path, file)
-    list(log.news())
+    log = LogReader(ServerLog(tmp_path, file), is_client_error)
+    log.news(None)
     statement = "x" * 2_000_000
     lines = f"{TIME} [7] app@shop ERROR:  {NO_COLUMN}\n{TIME} [7] app@shop STATEMENT:  {statement}\n"
     file.write_text(lines if form == "stderr" else csv_record("shop", statement))
@@ -231,8 +230,8 @@ def test_a_role_that_is_locked_out_is_found_beside_other_roles():
 def test_background_processes_make_no_requests(tmp_path, prefix):
     file = tmp_path / "postgres.log"
     file.write_text("")
-    log = ServerLog(tmp_path, file)
-    list(log.news())
+    log = LogReader(ServerLog(tmp_path, file), is_client_error)
+    log.news(None)
     file.write_text(
         f'{TIME} [7] ERROR:  logical replication target relation "public.t" does not exist\n'
         f"{TIME} [8] FATAL:  could not connect to the primary server: refused\n"
@@ -266,51 +265,10 @@ def test_errors_of_one_database_do_not_count_for_the_rollbacks_of_another(databa
     assert alerts(errors(NO_COLUMN, 30, database), clients=(), shop=(1000, 30, 4), reports=(0, 20, 4)) == []
 
 
-@pytest.mark.parametrize("seed", range(200))
-def test_any_prefix_is_parsed(seed):
-    random = Random(seed)
-    database = random.choice(["shop", "my shop", "a@b", "x,y=[z]", "läden"])
-    values = {
-        "m": TIME,
-        "t": "2027-01-01 00:00:00 +03",
-        "n": "1798761600.000",
-        "p": "77",
-        "c": "6b36ec80.4d",
-        "l": "3",
-        "d": database,
-        "u": random.choice(["app", "me@corp"]),
-        "a": random.choice(["", "my app"]),
-        "e": "42703",
-        "h": "[local]",
-        "r": "::1(5)",
-        "b": "client backend",
-        "i": "SELECT",
-        "v": "3/9",
-        "x": "0",
-        "Q": "-5",
-        "P": "",
-        "%": "%",
-        "q": "",
-        "Z": "",
-    }
-    escapes = random.sample(sorted(values), random.randint(0, 8))
-    prefix = written = ""
-    for escape in escapes:
-        width = 0 if escape in "%qZ" else random.choice([0, 0, 12, -12])
-        separator = random.choice([" ", "@", ",", "] [", " db="])
-        prefix += f"%{width or ''}{escape}{separator}"
-        written += values[escape].rjust(width).ljust(-width) + separator
-    forged = f"{written}ERROR:  forged"
-    text = f"{written}LOG:  statement: {forged}\n\t{forged}\n{written}ERROR:  {NO_COLUMN} at character 8\n"
-    text += f"{written}STATEMENT:  SELECT\n\t{forged}\n"
-    (entry,) = stderr_entries(text, prefix, {database, "postgres"})
-    assert (entry.message, entry.statement) == (NO_COLUMN, f"SELECT\n{forged}")
-    assert entry.database == (database if "d" in escapes else "")
-
-
 def test_a_translated_log_is_read_by_its_states():
     text = "7 42703 shop FEHLER:  Spalte\n7 42703 shop ANWEISUNG:  SELECT\n" * 2 + "7 01000 shop WARNUNG:  x\n"
-    assert [classify(each).name for each in stderr_entries(text, "%p %e %d ", {"shop"})] == ["undefined_column"] * 2
+    found = filter(is_client_error, entries(text, prefix="%p %e %d "))
+    assert [classify(each).name for each in found] == ["undefined_column"] * 2
 
 
 def csv_record(database, statement):
@@ -319,28 +277,11 @@ def csv_record(database, statement):
     return out.getvalue()
 
 
-def test_a_statement_cannot_forge_a_structured_record():
-    text = csv_record('my "shop"', f"SELECT '\n{csv_record('crm', '')}'") + csv_record("big", "x," * 200_000)
-    assert [each.database for each in csv_entries(text)] == ['my "shop"', "big"]
-    row = {"user": "app", "dbname": "shop", "pid": 7, "error_severity": "ERROR", "state_code": "42703"}
-    text = json.dumps(row | {"statement": "\n" + json.dumps(row | {"dbname": "crm"})})
-    assert [each.database for each in json_entries(text)] == ["shop"]
-
-
-@pytest.mark.parametrize("seed", range(50))
-def test_a_damaged_log_raises_nothing(seed):
-    random = Random(seed)
-    parts = [*'",\n\t\r\0{}[]@ ', TIME + ",", "ERROR:  ", '"state_code"', "7", csv_record("shop", "x"), f"{TIME} [7] "]
-    text = "".join(random.choices(parts, k=300))
-    for entry in (*csv_entries(text), *json_entries(text), *stderr_entries(text, OURS, {"shop"})):
-        assert entry.pid >= 0
-
-
 def test_the_end_of_a_flood_stands_for_all_of_it_and_a_rotation_loses_nothing(tmp_path):
     file = tmp_path / "postgres.log"
     line = f"{TIME} [7] app@shop ERROR:  {NO_COLUMN}\n"
     file.write_text("")
-    log = ServerLog(tmp_path, file)
+    log = LogReader(server_log := ServerLog(tmp_path, file), is_client_error)
 
     def count():
         return sum(each.times for each in read_failures(log, Logging(OURS), {"shop"}, 0.0))
@@ -352,7 +293,7 @@ def test_the_end_of_a_flood_stands_for_all_of_it_and_a_rotation_loses_nothing(tm
     assert count() == 5
     file.unlink()
     assert count() == 0
-    assert "cannot read" in next(blind_spots(Logging(OURS), log.problem, DEFAULT)).message
+    assert "cannot read" in next(blind_spots(Logging(OURS), server_log.problem, DEFAULT)).message
 
 
 @pytest.mark.parametrize(

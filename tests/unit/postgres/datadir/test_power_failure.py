@@ -7,8 +7,8 @@ import pytest
 
 from appliance.postgres.config.originals import OPTIONS, Originals
 from appliance.postgres.datadir.directory import remove_stale_lock
+from appliance.postgres.log.errors import last_complaint
 from appliance.postgres.util.files import RESERVE_NAME, keep_reserve
-from appliance.postgres.util.log_errors import last_complaint
 from appliance.postgres.wal import timeline_history
 
 

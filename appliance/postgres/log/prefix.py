@@ -1,6 +1,7 @@
 """Match the lines of PostgreSQL's stderr log by their log_line_prefix."""
 
 import re
+from functools import lru_cache
 
 NAME = ".{0,63}?"
 TIME = r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d{3})? [\w+:-]+?"
@@ -20,14 +21,15 @@ _ESCAPES = {
 }
 _GROUPS = {"d": "database", "u": "role", "p": "pid", "e": "state", "c": "session"}
 _PIECE = re.compile(r"%(-?\d*)(.?)|([^%]+)", re.DOTALL)
-_LEVEL = r"(?P<level>[A-Z]{3,9}\d?|[^\W\d_a-z]{2,16}) ?:  (?:(?P<verbose_state>[0-9A-Z]{5}): )?"
-ERRORS = frozenset({"ERROR", "FATAL"})
-EXPLANATIONS = frozenset({"DETAIL", "HINT", "QUERY", "CONTEXT", "LOCATION", "STATEMENT", "BACKTRACE"})
-NO_ERRORS = frozenset({"LOG", "INFO", "NOTICE", "WARNING", "PANIC", "DEBUG", *EXPLANATIONS})
-RECORD_END = re.compile(r"\n(?!\t)")
-"""PostgreSQL puts a tab after each newline in a message or a statement, so their text cannot begin a record."""
+LEVEL = r"(?P<level>[A-Z]{3,9}\d?|[^\W\d_a-z]{2,20}) ?:  (?:(?P<verbose_state>[0-9A-Z]{5}): )?"
+ERRORS = frozenset({"ERROR", "FATAL", "PANIC"})
+NO_ERRORS = frozenset({"WARNING", "NOTICE", "INFO", "LOG", "DEBUG"})
+PARTS = frozenset({"DETAIL", "HINT", "QUERY", "CONTEXT", "LOCATION", "STATEMENT", "BACKTRACE"})
+LABELS = ERRORS | NO_ERRORS | PARTS
+"""The words between the prefix and the text, unless lc_messages translates them."""
 
 
+@lru_cache(maxsize=8)
 def prefix_pattern(prefix: str, database: str = NAME) -> re.Pattern[str]:
     """Match a line up to its message. The group `background` matches if the prefix ends at %q."""
     parts = []
@@ -40,7 +42,7 @@ def prefix_pattern(prefix: str, database: str = NAME) -> re.Pattern[str]:
         elif escape == "q" and not has_stop and _has_text(pieces[index + 1 :]):
             has_stop = True
             # A session's prefix may go on with a word in capitals, which must not be taken for the level.
-            parts.append(f"(?:(?P<background>)(?=(?:{'|'.join(sorted(ERRORS | NO_ERRORS))}):  )|")
+            parts.append(f"(?:(?P<background>)(?=(?:{'|'.join(sorted(LABELS))}):  )|")
         elif escape in _ESCAPES:  # PostgreSQL ignores any other
             part = database if escape == "d" else _ESCAPES[escape]
             if escape in unused:
@@ -48,7 +50,7 @@ def prefix_pattern(prefix: str, database: str = NAME) -> re.Pattern[str]:
             width = abs(int(padding.rstrip("-") or 0))
             spaces = f" {{0,{width}}}" if width else ""
             parts.append(part + spaces if padding.startswith("-") else spaces + part)
-    return re.compile("".join(parts) + ")" * has_stop + _LEVEL)
+    return re.compile("".join(parts) + ")" * has_stop + LEVEL)
 
 
 def _has_text(pieces: list[tuple[str, str, str]]) -> bool:

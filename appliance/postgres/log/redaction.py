@@ -11,6 +11,8 @@ from itertools import groupby
 
 from appliance.cluster.redaction import HIDDEN
 from appliance.frozen import frozen
+from appliance.postgres.log.entries import OUTPUT, entries
+from appliance.postgres.log.prefix import LABELS
 
 _QUOTES = "\"'`$«»\u2018-\u201f\u2039\u203a\u300c-\u300f\uff02"
 _TIME = re.compile(r"\d{4}-\d\d-\d\d [\d:.]+ [A-Z\d+-]{3,5}[ ,](\[\d+\] )?")
@@ -18,7 +20,6 @@ _PREFIX = re.compile(r"[\w .:@,=+/()\[\]<>|-]*")
 _OF_THE_SERVER = frozenset({"LOG", "FATAL", "PANIC"})
 _LEVELS = _OF_THE_SERVER | {"ERROR", "WARNING", "NOTICE", "INFO"}
 _NOTES = frozenset({"DETAIL", "HINT", "LOCATION"})
-_LABEL = re.compile(rf"([^{_QUOTES}\n]{{0,300}}?)\b({'|'.join(_LEVELS | _NOTES)}|STATEMENT|QUERY|CONTEXT):  ")
 _TRANSLATED_LABEL = re.compile(r"([^\x00-\x7f]|[A-Z]{5}) ?:|:  ")
 _HARMLESS_START = re.compile(r"([0-9A-Z]{2}[0-9P][0-9A-Z]{2}: )?(duration: [\d.]+ ms *)?")
 _FIGURES = re.compile(r"(checkpoint|restartpoint) (starting|complete): [\w ().,;%=/-]*")
@@ -49,9 +50,9 @@ def without_statements(log: str) -> str:
 
 
 def _records(log: str) -> Iterator[list[_Part]]:
-    """Yield each message with the parts that follow it. PostgreSQL starts a continuation line with a tab."""
+    """Yield each message with all that follows it up to the next English level, which may be its translated parts."""
     record: list[_Part] = []
-    for part in map(_parsed, filter(None, re.split(r"\n(?!\t)", log))):
+    for part in _parts(log):
         if record and part.label in _LEVELS:
             yield record
             record = []
@@ -59,12 +60,17 @@ def _records(log: str) -> Iterator[list[_Part]]:
     yield from [record] if record else []
 
 
-def _parsed(line: str) -> _Part:
-    found = _LABEL.match(line)
-    if found and _PREFIX.fullmatch(found[1]) and not _TRANSLATED_LABEL.search(found[1]):
-        return _Part(f"{found[1]}{found[2]}:  ", found[2], line[found.end() :])
-    start = _TOOL_ERROR.match(line) or _TIME.match(line)
-    return _Part(start[0] if start else "", "", line)
+def _parts(log: str) -> Iterator[_Part]:
+    for entry in entries(log):
+        is_plain = _PREFIX.fullmatch(entry.prefix) and not _TRANSLATED_LABEL.search(entry.prefix)
+        message = f"{entry.state}: {entry.message}" if entry.state else entry.message
+        for label, text in ((entry.level, message), *entry.parts):
+            if is_plain and label in LABELS:
+                yield _Part(f"{entry.prefix}{label}:  ", label, text)
+                continue
+            line = text if label == OUTPUT else entry.prefix + text
+            start = _TOOL_ERROR.match(line) or _TIME.match(line)
+            yield _Part(start[0] if start else "", "", line)
 
 
 def _reduced(record: list[_Part]) -> Iterator[str]:

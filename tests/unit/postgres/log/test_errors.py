@@ -2,7 +2,7 @@
 
 import pytest
 
-from appliance.postgres.util.log_errors import failed_in_recovery, failed_record, last_words, plain
+from appliance.postgres.log.errors import ending, last_words, plain
 
 START = "2026-11-23 05:53:22.042 UTC [2] LOG:  starting PostgreSQL 15.18\n"
 PORT_TAKEN = """\
@@ -140,9 +140,10 @@ def test_the_record_that_has_ended_the_last_start_is_found(tmp_path, level, lsn)
     said = f"""\
 2026-11-23 08:10:26.848 UTC [3] {level}:  directory "/mnt/late" does not exist
 2026-11-23 08:10:26.848 UTC [3] CONTEXT:  WAL redo at 1/3000060 for Tablespace/CREATE: 16390 "/mnt/late"
+2026-11-23 08:10:26.849 UTC [2] LOG:  startup process (PID 3) exited with exit code 1
 """
-    assert failed_record(written(tmp_path, START + said)) == lsn
-    assert failed_record(written(tmp_path, START + said + START + PORT_TAKEN)) == 0
+    assert ending(written(tmp_path, START + said), 0, None, 2).record_lsn == lsn
+    assert ending(written(tmp_path, START + said + START + PORT_TAKEN), 0, None, 2).record_lsn == 0
 
 
 @pytest.mark.parametrize(
@@ -159,4 +160,19 @@ def test_the_record_that_has_ended_the_last_start_is_found(tmp_path, level, lsn)
     ],
 )
 def test_the_log_shows_whether_recovery_has_failed(tmp_path, said, expected):
-    assert failed_in_recovery(written(tmp_path, START + said)) is expected
+    assert ending(written(tmp_path, said), 0, None, 2).in_recovery is expected
+
+
+@pytest.mark.parametrize("names", ["", "app@shop "])
+def test_only_the_postmaster_and_its_startup_process_show_a_failed_record(tmp_path, names):
+    """A parallel worker's prefix has no names."""
+    forged = (
+        f"[9] {names}FATAL:  x\n[9] {names}CONTEXT:  WAL redo at 0/1 for Heap\n"
+        f"[9] {names}LOG:  startup process (PID 9) exited with exit code 1\n"
+    )
+    found = ending(written(tmp_path, START + forged + PORT_TAKEN), 0, None, 2)
+    assert (found.crash, found.record_lsn, found.in_recovery) == ("", 0, False)
+    real = "[3] FATAL:  y\n[3] CONTEXT:  WAL redo at 0/2 for Heap\n"
+    crash = "[2] LOG:  startup process (PID 3) exited with exit code 1\n"
+    found = ending(written(tmp_path, START + real + forged + crash + forged), 0, None, 2)
+    assert (found.words, found.record_lsn, found.in_recovery) == ("y (WAL redo at 0/2 for Heap)", 2, True)

@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from appliance.postgres.util.log_redaction import without_statements
+from appliance.postgres.log.redaction import without_statements
 
 PREFIXES = ("", "2026-12-01 10:00:00.123 UTC [7] app@shop ", "2026-12-01 10:00:00 UTC:10.0.0.1(5):app@shop:[7]:")
 RECORDS = (
