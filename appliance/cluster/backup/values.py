@@ -70,6 +70,11 @@ class Catalog:
         """A gap after the last window. No later moment can be restored until a new backup is taken."""
         return next((gap for gap in self.gaps if self.windows and gap.start_lsn >= self.windows[-1].end_lsn), None)
 
+    @property
+    def ends_at_tablespace(self) -> bool:
+        """The archive goes on after the last window without a gap. Only a new tablespace ends a window that way."""
+        return bool(self.windows) and self.open_gap is None and self.windows[-1].end_lsn < self.archived_lsn
+
 
 @frozen
 class Damage:

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field
+from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -54,6 +55,10 @@ _KEY = "appliance-key"
 _SECRET_OPTION = re.compile(r"^repo1-(?:s3-key|s3-key-secret|azure-key|cipher-pass)=(.+)$", re.MULTILINE)
 _FILE_DONE = re.compile(r"DETAIL: (?:backup|restore|match) file .*\((?:[^()]*, )?([\d.]+)([KMGT]?)B, ([\d.]+)%\)")
 _SEGMENT_FILE = re.compile(r"(?:[0-9A-F]{16}/)?([0-9A-F]{16}00000[0-9A-F]{3})-[0-9a-f]{40}(?:\.\w+)?")
+FOREIGN_MARK = f"-{'f' * 40}"
+"""After a segment's name: another server has archived it. To pgBackRest this is a duplicate, so it restores neither."""
+TABLESPACE_MARK = "-tablespace"
+"""After a segment's name: it creates a tablespace. pgBackRest ignores this file, and expires it with the segment."""
 _HISTORY = re.compile(r"([0-9A-F]{8})\.history")
 _DATABASE_FILE = re.compile(r"(?:pg_data/base|pg_tblspc/\d+/[^/]+)/(\d+)/(.*)")
 _ENTRY = re.compile(r'(.*)=(\{"(?:[^"\\]|\\.)+":.*\})|([^=]*)=(.*)', re.DOTALL)
@@ -94,6 +99,14 @@ class Stanza:
     @property
     def damaged_segments(self) -> set[str]:
         return {name for each in self.details.values() for name in each.notes.get(WAL_NOTE, "").split()}
+
+
+@frozen
+class StoredSegments:
+    sizes: Mapping[str, int]
+    """by name; 0 for a foreign one"""
+    foreign: frozenset[str] = frozenset()
+    with_tablespace: frozenset[str] = frozenset()
 
 
 @frozen
@@ -193,10 +206,20 @@ class Repository:
         histories = [int(match[1], 16) for name in names if (match := _HISTORY.fullmatch(name))]
         return [name for name in names if re.fullmatch("[0-9A-F]{16}", name)], histories
 
-    def segment_sizes(self, stanza: Stanza, folder: str) -> dict[str, int]:
-        """Return the stored sizes of the complete segments in one folder, or in all if its name is empty."""
+    def segments(self, stanza: Stanza, folder: str) -> StoredSegments:
+        """List the complete segments in one folder, or in all if its name is empty."""
         paths = self._sizes(f"archive/{self.stanza}/{stanza.archive_id}/{folder}".rstrip("/"))
-        return {match[1]: count for path, count in paths.items() if (match := _SEGMENT_FILE.fullmatch(path))}
+        sizes = {match[1]: count for path, count in paths.items() if (match := _SEGMENT_FILE.fullmatch(path))}
+        foreign, with_tablespace = (
+            frozenset(Path(path).name.removesuffix(mark) for path in paths if path.endswith(mark))
+            for mark in (FOREIGN_MARK, TABLESPACE_MARK)
+        )
+        return StoredSegments(sizes | dict.fromkeys(foreign, 0), foreign, with_tablespace)
+
+    def tablespaces(self, label: str) -> set[str]:
+        """Return the OIDs of a backup's tablespaces. They come early in its manifest."""
+        head = takewhile(lambda entry: not entry[0].startswith("target:"), self.manifest(label))
+        return {name.split("/")[1] for _, name, _ in head if name.startswith("pg_tblspc/")}
 
     def stored_sizes(self, label: str) -> dict[str, int]:
         return self._sizes(f"backup/{self.stanza}/{label}")
@@ -257,12 +280,15 @@ class Repository:
             return log.files, log.segments, False
         except PostgresError as error:
             raise PostgresError(f"{error}{self._first_segment_hint(stanza)}") from None
+        for name in sorted(log.duplicates):
+            if name not in self.segments(stanza, name[:16]).foreign:
+                raise PostgresError(f"the archive has two files for WAL segment {name}; move the wrong one away")
         log.expect_explained({label: each.chain for label, each in stanza.details.items()})
         return log.files, log.segments, True
 
     def _first_segment_hint(self, stanza: Stanza) -> str:
         """`verify` takes the segment size from the oldest segment, and cannot go on without it."""
-        folders = (self.segment_sizes(stanza, folder) for folder in self.archive_folders(stanza)[0])
+        folders = (self.segments(stanza, folder).sizes for folder in self.archive_folders(stanza)[0])
         first = next((min(names) for names in folders if names), "")
         return f"; delete the damaged WAL segment {first}" if first and not self.segment(stanza, first) else ""
 
@@ -277,9 +303,11 @@ class Repository:
         return decompressed(stored, Path(file).suffix, stanza.segment_bytes)
 
     def stored_segment(self, stanza: Stanza, name: str) -> tuple[str, bytes]:
-        """Return the name and the compressed content of a segment's file; nothing if it is missing or damaged."""
+        """Return the name and the compressed content of a segment's file; no content if it cannot be used."""
         folder = f"archive/{self.stanza}/{stanza.archive_id}/{name[:16]}"
         files = self._run("repo-ls", folder, f"--filter=^{name}-").split()
+        if name + FOREIGN_MARK in files:
+            return name + FOREIGN_MARK, b""
         for file in list(filter(_SEGMENT_FILE.fullmatch, files))[:1]:  # a killed push leaves a temporary file
             try:
                 return file, self._call("repo-get", f"{folder}/{file}")
@@ -362,6 +390,12 @@ class Repository:
             lock = f"{options['repo1-path']}/archive/{self.stanza}/push-{file.name[-1]}.lock"
         self._call("archive-push", self._stanza, str(file), lock=lock)
 
+    def mark(self, segment: str, mark: str) -> None:
+        """Store an empty file beside a segment. archive-push takes any name, as it does for a history file."""
+        with tempfile.TemporaryDirectory(prefix="query-", dir=self.site.directory) as place:
+            (file := Path(place, segment + mark)).touch()
+            self.push(file)
+
     def back_up(self, spec: TakeBackup, on_progress: OnProgress) -> None:
         """Take a backup. It waits for its WAL for as long as the archiver gets closer to it."""
         count, awaited, step = _file_counter(on_progress), "", ""
@@ -410,7 +444,7 @@ class Repository:
             return (), awaited
         # A new primary archives its predecessor's segments too, so several timelines can grow.
         newest = {name[:8]: name for name in self.archive_folders(stanza)[0] if name <= awaited[:16]}
-        names = {name for folder in list(newest.values())[-3:] for name in self.segment_sizes(stanza, folder)}
+        names = {name for folder in list(newest.values())[-3:] for name in self.segments(stanza, folder).sizes}
         return {name for name in names if name < awaited}, "" if awaited in names else awaited
 
     def annotate(self, label: str, name: str, text: str) -> None:

@@ -4,6 +4,8 @@ from collections.abc import Iterable, Sequence
 
 from appliance.cluster.backup.values import Backup, Damage
 
+FOREIGN = "another server, such as a clone of the primary, has archived its own WAL under this name"
+
 
 def sound(backups: Iterable[Backup], damage: Iterable[Damage]) -> list[Backup]:
     damaged = {each.name for each in damage}

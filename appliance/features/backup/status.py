@@ -11,6 +11,7 @@ from appliance.features.backup.errors import for_second
 from appliance.features.backup.second import of_repository
 from appliance.features.backup.soundness import damage_in_words, remedy, sound, unreplaced
 from appliance.features.backup.versions import NEWEST_TESTED, format_version, parse_version
+from appliance.features.backup.windows import NEW_TABLESPACE
 from appliance.frozen import replace
 from appliance.ha.leader.backup_members import archiving_primary
 from appliance.ha.model.predicates import primary_report
@@ -113,7 +114,12 @@ def _catalog_findings(present: CurrentStatus) -> Iterator[Finding]:
             f"WAL from {format_lsn(gap.start_lsn)} to {format_lsn(gap.end_lsn)} is missing from the repository, so"
             f" nothing after {utc(catalog.windows[-1].end_s)} can be restored"
         )
+        for damage in [each for each in present.state.backups.damage if each.kind == "wal"][-1:]:
+            message += f"; {damage_in_words(damage)}"
         yield Finding("backup.gap", "critical", "", message, hint)
+    elif catalog.ends_at_tablespace:
+        message = f"the recovery window ends at {utc(catalog.windows[-1].end_s)}, because {NEW_TABLESPACE}"
+        yield Finding("backup.new_tablespace", "degraded", "", message, hint)
     elif (age_s := present.published.wall_time - catalog.listed_s) > _STALE_S:
         message = f"the backup repository was last listed {span(age_s)} ago"
         yield Finding("backup.stale", "degraded", "", message, "run `appliance backup check`")

@@ -21,6 +21,8 @@ class VerifyLog:
         self.files: dict[str, str] = {}
         """the first fault of each damaged backup, by label"""
         self.segments: set[str] = set()
+        self.duplicates: set[str] = set()
+        """the segments that have two files"""
         self._statuses: dict[str, str] = {}
         self._invalid_segments: list[int] = []
         """one count for each archive in the summary"""
@@ -42,7 +44,7 @@ class VerifyLog:
         elif found := _ARCHIVE_RESULT.search(line):
             self._invalid_segments.append(int(found[1]) - int(found[2]))
         elif found := _DUPLICATE.search(line):
-            raise PostgresError(f"the archive has two files for WAL segment {found[1]}; move the wrong one away")
+            self.duplicates.add(found[1])
         elif _NO_ARCHIVE in line:
             self._has_no_archive = True
 
@@ -58,5 +60,5 @@ class VerifyLog:
                 raise PostgresError(unknown.format(f"backup {label} is {status}, but no damaged file is named"))
         if not self._invalid_segments and not self._has_no_archive:
             raise PostgresError(unknown.format("the result does not mention the archived WAL"))
-        if any(self._invalid_segments) and not self.segments:
+        if any(self._invalid_segments) and not (self.segments or self.duplicates):
             raise PostgresError(unknown.format("not all WAL segments are valid, but no damaged one is named"))

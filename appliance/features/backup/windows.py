@@ -5,7 +5,7 @@ WAL may be in the repository too, and is ignored.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import pairwise
 
 from appliance.cluster.backup.values import Backup, Catalog, Damage, Gap, RestorePlan, Target, Window
@@ -21,6 +21,7 @@ RANGES_KEPT = 20
 """These limit the catalog in the cluster state. A restore can use older ones too."""
 ROUNDING_S = 1.0
 """pgBackRest records whole seconds."""
+NEW_TABLESPACE = "the WAL then creates a tablespace, which only `restore --delta` or a new host can replay"
 
 
 class TargetError(ValueError):
@@ -63,6 +64,8 @@ class Assessed(Catalog):
     damage: tuple[Damage, ...] = ()
     despite_damage: Catalog | None = None
     """as it would be if every backup were sound; None if they are"""
+    with_tablespace: tuple[int, ...] = ()
+    """the numbers of the segments that create a tablespace, and so end a window"""
 
     @property
     def restorable(self) -> list[Backup]:
@@ -96,6 +99,7 @@ def catalog(
     listed_s: float,
     settled_lsn: int | None,
     damage: tuple[Damage, ...] = (),
+    with_tablespace: tuple[int, ...] = (),
 ) -> Assessed:
     """Build the catalog. WAL from `settled_lsn` on is still to be archived, so its absence is no gap."""
     windows, usable = [], sound(backups, damage)
@@ -104,27 +108,44 @@ def catalog(
         if _within(history, backups, *archived[-1]):
             break
         archived = archived[:-1]
-    for start_lsn, end_lsn in archived:
+    for start_lsn, end_lsn in _without(archived, with_tablespace, history.segment_bytes):
         if first := next(iter(_within(history, usable, start_lsn, end_lsn)), None):
             start_s = first.finished_s + ROUNDING_S
             end_s = max(start_s, last_commit_s(first.stop_lsn, end_lsn))
             windows.append(Window(start_s, end_s, first.stop_lsn, end_lsn))
     holes = [(before[1], after[0]) for before, after in pairwise(archived)]
-    if settled_lsn is not None and archived:
-        limit_lsn = settled_lsn - settled_lsn % history.segment_bytes
-        holes = [(start, min(end, limit_lsn)) for start, end in (*holes, (archived[-1][1], limit_lsn))]
-    gaps = (Gap(start, end) for start, end in holes if windows and windows[0].start_lsn <= start < end)
     corrupt = runs(history, numbered((each.name for each in damage if each.kind == "wal"), history.segment_bytes))
+    corrupt_lsn = max((end_lsn for _, end_lsn in corrupt), default=0)  # nothing will replace those files
+    if settled_lsn is not None and archived:
+        limit_lsn = max(settled_lsn - settled_lsn % history.segment_bytes, corrupt_lsn)
+        holes = [(start, min(end, limit_lsn)) for start, end in (*holes, (archived[-1][1], limit_lsn))]
+    elif archived:
+        holes.append((archived[-1][1], corrupt_lsn))
+    gaps = (Gap(start, end) for start, end in holes if windows and windows[0].start_lsn <= start < end)
     archived_lsn = max((end_lsn for _, end_lsn in (*archived, *corrupt)), default=0)  # unreadable is not the end
     marked = (replace(b, abandoned=not history.contains(b.timeline, b.stop_lsn)) for b in backups)
     despite = None
     if len(usable) < len(backups):
-        despite = replace(
-            catalog(history, backups, archived, last_commit_s, listed_s, settled_lsn), archived_lsn=archived_lsn
-        )
+        despite = catalog(history, backups, archived, last_commit_s, listed_s, settled_lsn, (), with_tablespace)
+        despite = replace(despite, archived_lsn=archived_lsn)
     return Assessed(
-        history.timeline, listed_s, archived_lsn, tuple(marked), tuple(windows), tuple(gaps), damage, despite
+        timeline=history.timeline,
+        listed_s=listed_s,
+        archived_lsn=archived_lsn,
+        backups=tuple(marked),
+        windows=tuple(windows),
+        gaps=tuple(gaps),
+        damage=damage,
+        despite_damage=despite,
+        with_tablespace=with_tablespace,
     )
+
+
+def _without(ranges: Iterable[tuple[int, int]], segments: Sequence[int], size: int) -> Iterator[tuple[int, int]]:
+    """Split the LSN ranges at these segments, which are in order."""
+    for start_lsn, end_lsn in ranges:
+        cuts = [number * size for number in segments if start_lsn <= number * size < end_lsn]
+        yield from zip([start_lsn, *(lsn + size for lsn in cuts)], [*cuts, end_lsn], strict=True)
 
 
 def shortened(whole: Catalog) -> Catalog:
@@ -188,6 +209,8 @@ def _window(target: Target, found: Catalog) -> Window:
         window = next((w for w in found.windows if w.start_lsn <= target.lsn <= w.end_lsn), None)
         shown = [f"{format_lsn(w.start_lsn)} to {format_lsn(w.end_lsn)}" for w in found.windows]
         asked = format_lsn(target.lsn)
+    elif target.kind == "latest" and found.ends_at_tablespace:
+        raise TargetError(f"the recovery window ends at {utc(last.end_s)}, because {NEW_TABLESPACE}")
     elif target.kind == "latest" and (written_lsn > last.end_lsn or found.open_gap is not None):
         end = format_lsn(last.end_lsn)
         raise GapError(
@@ -199,6 +222,8 @@ def _window(target: Target, found: Catalog) -> Window:
         return last
     if window is None:
         hint = "; use --latest for the last archived commit" if target.unix_s >= last.end_s else ""
+        if found.ends_at_tablespace:
+            hint = f"; the last one ends because {NEW_TABLESPACE}"
         raise TargetError(f"{asked} is outside the recovery windows: {', '.join(shown[-5:])}{hint}")
     return window
 

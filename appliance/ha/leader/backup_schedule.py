@@ -5,7 +5,7 @@ from itertools import takewhile
 
 from appliance.cluster.backup.commands import BeginRepositoryTask, BeginTask, EndTask, NameSecondStanza, NameStanza
 from appliance.cluster.backup.policy import BackupPolicy
-from appliance.cluster.backup.values import Attempt, Backups, Task
+from appliance.cluster.backup.values import Attempt, Backups, Catalog, Task
 from appliance.cluster.records import REPOSITORY_TASKS, Operation, OperationKind, Order, Phase
 from appliance.frozen import replace
 from appliance.ha.leader.backup_members import archiving_primary, backup_member, drill_member, expiry_member
@@ -119,13 +119,20 @@ def _due_backup(backups: Backups, policy: BackupPolicy, now_s: float, *, second:
             return None
     if backups.retry is not None:
         return backups.retry, "the last attempt failed"
-    if not backups.catalog.windows:
+    return _missing_backup(backups.catalog, now_s, is_damaged=bool(damage))
+
+
+def _missing_backup(catalog: Catalog, now_s: float, *, is_damaged: bool) -> tuple[Task, str] | None:
+    """Return the backup without which new commits cannot be restored. `is_damaged` is about the newest one."""
+    if not catalog.windows:
         return Task(full=True, key=f"first-{now_s:.0f}"), "no backup can be restored"
-    if damage:
+    if is_damaged:
         return Task(full=True, key=f"damage-{now_s:.0f}"), "the newest backup is damaged"
-    if backups.catalog.open_gap is not None:
+    if catalog.open_gap is not None:
         return Task(key=f"gap-{now_s:.0f}"), "the WAL archive has a gap"
-    if backups.catalog.backups[-1].abandoned:  # a plain `pgbackrest restore` would choose it
+    if catalog.ends_at_tablespace:
+        return Task(key=f"tablespace-{now_s:.0f}"), "a tablespace was created"
+    if catalog.backups[-1].abandoned:  # a plain `pgbackrest restore` would choose it
         return Task(full=True, key=f"timeline-{now_s:.0f}"), "the newest backup is of an abandoned timeline"
     return None
 

@@ -9,7 +9,7 @@ from functools import partial
 from itertools import islice
 from typing import NamedTuple, TypeVar
 
-from appliance.features.backup.repository import OnProgress, Repository, Stanza
+from appliance.features.backup.repository import OnProgress, Repository, Stanza, StoredSegments
 from appliance.features.backup.windows import History
 from appliance.postgres.util.parallel import in_order
 
@@ -47,17 +47,23 @@ class ArchiveIndex:
     """Keeps one bit for each segment."""
 
     def __init__(self, repository: Repository, stanza: Stanza) -> None:
-        self._list, self._size = partial(repository.segment_sizes, stanza), stanza.segment_bytes
+        self._list, self._size = partial(repository.segments, stanza), stanza.segment_bytes
         names, self.histories = repository.archive_folders(stanza)
         self.folders = sorted(map(folder_of, names))
         self._noted = stanza.damaged_segments
         self._sound: dict[Folder, int] = {}
         self._damaged: dict[Folder, int] = {}
+        self.foreign = set[str]()
+        self.with_tablespace = set[str]()
+        """These two have the marked segments of the listed folders."""
         if len(names) <= AT_ONCE:
             self._add(self.folders, self._list(""))
             self.folders = sorted(self._sound)
 
-    def _add(self, folders: Iterable[Folder], sizes: dict[str, int]) -> None:
+    def _add(self, folders: Iterable[Folder], stored: StoredSegments) -> None:
+        sizes = stored.sizes
+        self.foreign.update(stored.foreign)
+        self.with_tablespace.update(stored.with_tablespace)
         by_name = {name: folder_of(name) for name in {name[:16] for name in sizes}}
         for folder in (*folders, *by_name.values()):
             self._sound[folder] = self._damaged[folder] = 0
@@ -101,7 +107,7 @@ class ArchiveIndex:
         return found
 
     def damaged(self) -> list[str]:
-        """Return the newest listed segments that are empty, or noted as corrupt."""
+        """Return the newest listed segments that are empty, foreign, or noted as corrupt."""
         newest = sorted(self._damaged.items(), reverse=True)
         names = (f"{folder.name}{number:08X}" for folder, bits in newest for number in _numbers(bits)[::-1])
         return sorted(islice(names, _DAMAGED_NAMED))

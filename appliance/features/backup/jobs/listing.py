@@ -17,8 +17,9 @@ from appliance.features.backup import windows
 from appliance.features.backup.jobs.archive_index import AT_ONCE, ArchiveIndex, Folder, folder_of
 from appliance.features.backup.jobs.damage import damaged_backups, verified
 from appliance.features.backup.jobs.specs import Listing, Site
-from appliance.features.backup.repository import Repository, Stanza
-from appliance.features.backup.soundness import sound
+from appliance.features.backup.jobs.tablespace_search import creating_segment
+from appliance.features.backup.repository import TABLESPACE_MARK, Repository, Stanza
+from appliance.features.backup.soundness import FOREIGN, sound
 from appliance.features.backup.windows import Assessed, History, TargetError
 from appliance.frozen import frozen
 from appliance.postgres.jobs.progress import Progress
@@ -34,6 +35,7 @@ _CHECK_FACTOR = 8
 """`backup check` lists this many times as much as a periodic listing."""
 _Item = TypeVar("_Item")
 _DUMP_LIMIT_S = 60.0
+_CORRUPT = "its file is empty or corrupt"
 _TRANSACTION_END = re.compile(rb"desc: (?:COMMIT|ABORT)(?:_PREPARED \d+:)? (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+) UTC")
 
 
@@ -50,6 +52,7 @@ class Reader:
     """Lists only what each question needs. Raises PostgresError, and TargetError for an unknown timeline.
 
     The content of the files is checked for up to `verify_s`. A given `stanza` has damage that may not be stored yet.
+    With `beside`, a window ends where a restore beside this host's server must stop: before a new tablespace.
     """
 
     def __init__(
@@ -61,7 +64,9 @@ class Reader:
         *,
         verify_s: float = 0.0,
         stanza: Stanza | None = None,
+        beside: bool = True,
     ) -> None:
+        self._tablespace_links = Path(site.data_dir, "pg_tblspc") if beside else None
         self._binaries, self._listing, self._progress, self._listed_s = binaries, listing, progress, time.time()
         self.repository = repository = Repository(site, listing.stanza)
         stanza = stanza or _described(repository, binaries)
@@ -85,7 +90,10 @@ class Reader:
         relisted = labels.difference(known).union(self._in_turn(known, _BACKUPS_RELISTED))
         damage = tuple(damaged_backups(self.repository, self.stanza, relisted))
         start_lsn = min((backup.start_lsn for backup in sound(self._ours, damage)), default=1 << 64)
-        return self._listed(self._runs_from(start_lsn), damage, commit_times=commit_times)
+        listed = self._listed(self._runs_from(start_lsn), damage, commit_times=commit_times)
+        for name in set(map(self.history.file_of, listed.catalog.with_tablespace)) - self.index.with_tablespace:
+            self.repository.mark(name, TABLESPACE_MARK)  # later listings search only the new WAL
+        return listed
 
     def plan(self, target: Target, limit_s: float = math.inf) -> tuple[RestorePlan, Listed]:
         """Choose the backup and the WAL. What is not listed within `limit_s` is left to `expect_wal`."""
@@ -149,11 +157,39 @@ class Reader:
 
     def _listed(self, runs: Sequence[tuple[int, int]], damage: tuple[Damage, ...], *, commit_times: bool) -> Listed:
         listing, history, stanza = self._listing, self.history, self.stanza
-        damage = (*(Damage(name, "wal", "its file is empty or corrupt") for name in self.index.damaged()), *damage)
+        details = dict.fromkeys(self.index.foreign, FOREIGN)
+        wal_damage = (Damage(name, "wal", details.get(name, _CORRUPT)) for name in self.index.damaged())
+        damage = (*wal_damage, *damage)
         commits = _Commits(self.repository, stanza, self._binaries, history, listing.known)
         last_s = commits.last_s if commit_times else lambda *_: 0.0
-        found = windows.catalog(history, stanza.backups, runs, last_s, self._listed_s, listing.settled_lsn, damage)
+        found = windows.catalog(
+            history=history,
+            backups=stanza.backups,
+            archived=runs,
+            last_commit_s=last_s,
+            listed_s=self._listed_s,
+            settled_lsn=listing.settled_lsn,
+            damage=damage,
+            with_tablespace=self._with_tablespace(runs),
+        )
         return Listed(history, found, stanza, self._verified)
+
+    def _with_tablespace(self, runs: Sequence[tuple[int, int]]) -> tuple[int, ...]:
+        """Return the segments that create a tablespace. On a host without any, they are no obstacle."""
+        links, history, size = self._tablespace_links, self.history, self.history.segment_bytes
+        oids = [link.name for link in links.glob("*") if link.is_symlink()] if links is not None else []
+        if not oids or not runs or not self._ours:
+            return ()
+        marked = [n for t, n in windows.numbered(self.index.with_tablespace, size) if history.timeline_of(n) == t]
+        backup, known = self._ours[-1], self._listing.known
+        first = backup.start_lsn // size
+        if max(marked, default=-1) >= first:
+            return tuple(sorted(marked))
+        if known is not None and known.windows and known.timeline == history.timeline:
+            first = max(first, known.windows[-1].end_lsn // size - 1)  # its last record may have been incomplete
+        span = range(first, runs[-1][1] // size)
+        found = creating_segment(self.repository, self._binaries, history, backup, oids, span)
+        return tuple(sorted(marked if found is None else [*marked, found]))
 
 
 def list_repository(site: Site, binaries: Binaries, listing: Listing, *, commit_times: bool = True) -> Listed:

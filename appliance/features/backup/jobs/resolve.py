@@ -36,7 +36,7 @@ def resolve(site: Site, binaries: Binaries, spec: Resolve) -> Result:
     """Check a restore without changing anything."""
     Repository(site).check_version(binaries.major)
     try:
-        reader = Reader(site, binaries, spec.listing)
+        reader = Reader(site, binaries, spec.listing, beside=not spec.delta)
         if spec.finds_point:
             return Result(point=last_point(_wal(reader, binaries, _LOCATE_LIMIT_S), reader.history, spec.target))
         reader, plan, reached = _planned(reader, site, binaries, spec)
@@ -78,7 +78,7 @@ def _planned(reader: Reader, site: Site, binaries: Binaries, spec: Resolve) -> t
         if current:
             raise
         time.sleep(_ARRIVAL_S)
-        reader = Reader(site, binaries, replace(spec.listing, settled_lsn=gap.lsn))
+        reader = Reader(site, binaries, replace(spec.listing, settled_lsn=gap.lsn), beside=not spec.delta)
         plan, reached = _located(reader, binaries, spec.target, current=current)
         if plan.end_lsn <= gap.lsn:
             raise

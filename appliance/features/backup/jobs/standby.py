@@ -98,7 +98,7 @@ def _up_to_slot(site: Site, binaries: Binaries, spec: CreateStandby, label: str,
     end_lsn = 0
     stall = Stall(measure=lambda: end_lsn)
     while True:
-        listed = Reader(site, binaries, spec.listing).from_backup(Target(backup=label))
+        listed = Reader(site, binaries, spec.listing, beside=False).from_backup(Target(backup=label))
         end_lsn = max((window.end_lsn for window in listed.catalog.windows), default=0)
         target = Target("lsn", lsn=end_lsn, backup=label)
         plan = windows.resolve(spec.listing.stanza, target, listed.history, listed.catalog)

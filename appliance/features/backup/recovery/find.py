@@ -34,7 +34,8 @@ _RELATION = """
 
 def find(site: Site, binaries: Binaries, spec: Find, progress: Progress) -> Result:
     progress.phase("reading the repository")
-    repository, listed = Repository(site, spec.listing.stanza), Reader(site, binaries, spec.listing, progress).catalog()
+    repository = Repository(site, spec.listing.stanza)
+    listed = Reader(site, binaries, spec.listing, progress, beside=False).catalog()
     since_s, until_s = spec.selection.since_s, spec.selection.until_s or math.inf
     windows = [w for w in listed.catalog.windows if since_s <= w.end_s and w.start_s <= until_s]
     if not windows:

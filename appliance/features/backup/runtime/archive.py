@@ -13,14 +13,16 @@ from pathlib import Path
 from appliance import words
 from appliance.cluster.backup.commands import NoteAssessedCatalog, NoteCatalog
 from appliance.cluster.backup.values import Catalog, Gap
-from appliance.cluster.lsn import format_lsn
+from appliance.cluster.lsn import format_lsn, parse_lsn
 from appliance.cluster.records import Phase
 from appliance.features.backup.host import prepare, wal_processes
 from appliance.features.backup.jobs.specs import Listing, ListRepository, Result
-from appliance.features.backup.repository import Repository
+from appliance.features.backup.repository import FOREIGN_MARK, Repository
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
+from appliance.features.backup.runtime.foreign_wal import differs
 from appliance.features.backup.runtime.local_segment import DamagedSegmentError, expect_sound
 from appliance.features.backup.second import of_repository
+from appliance.features.backup.soundness import FOREIGN
 from appliance.features.backup.windows import History
 from appliance.frozen import replace
 from appliance.ha.model.observation import Alert
@@ -43,6 +45,10 @@ _RETRY_S = 5.0
 _PREPARE_EVERY_S = 10.0
 FLUSH_LIMIT_S = 20.0
 _SWITCH = "SELECT pg_walfile_name(pg_switch_wal()), pg_size_bytes(current_setting('wal_segment_size'))"
+_POSITION = """
+SELECT lsn, left(pg_walfile_name(lsn), 8), pg_size_bytes(current_setting('wal_segment_size'))
+FROM pg_current_wal_flush_lsn() AS lsn
+"""
 PUSHES_PER_ROUND = 512
 _COPIES_BYTES = 512 << 20
 
@@ -61,6 +67,13 @@ def is_primary(shown: NodeSnapshot) -> bool:
     instance, held = shown.seen.instance, shown.state.appointment
     promoted = instance is not None and not instance.in_recovery and held is not None and held.opened
     return promoted and shown.state.primary == shown.node
+
+
+def _switch(monitor: Monitor) -> tuple[str, int]:
+    """Finish the current segment after a commit. Return its name and size."""
+    monitor.execute("SELECT pg_current_xact_id()", limit_s=FLUSH_LIMIT_S)
+    ((name, size),) = monitor.execute(_SWITCH, limit_s=FLUSH_LIMIT_S)
+    return name or "", int(size or 0)
 
 
 def _is_provisional(catalog: Catalog, listing: Listing, *, moved: bool) -> bool:
@@ -84,6 +97,7 @@ class ArchiveWatch:
         self._host_problem = self._problem = self._push_problem = ""
         self._unsound: set[tuple[str, str]] = set()
         """the damaged segments in pg_wal, with the ID of their data directory"""
+        self._tablespaces: list[str] = []
         self.version = ""
 
     @property
@@ -142,17 +156,22 @@ class ArchiveWatch:
         if listing.settled_lsn is None or (self._problem and age_s < _RETRY_S):
             return
         failed = [each.id for each in shown.state.operations if each.task is not None and each.phase is Phase.FAILED]
-        # A task may have found damage.
-        occasion = (backups.stanza, listing.timeline, backups.last_backup, backups.last_verify, failed[-1:])
+        oids = sorted(os.listdir(self._context.config.postgresql.data_dir / "pg_tblspc"))
+        # A task may have found damage, and a new tablespace ends the window.
+        occasion = (backups.stanza, listing.timeline, backups.last_backup, backups.last_verify, failed[-1:], oids)
         moved = listing.settled_lsn != self._listed[1]
-        unsettled = catalog is None or self._problem or _is_provisional(catalog, listing, moved=moved)
+        is_refused = any(alert.code == "archive.failing" for alert in shown.report.alerts)  # perhaps for a foreign file
+        unsettled = catalog is None or self._problem or is_refused or _is_provisional(catalog, listing, moved=moved)
         self._unsettled_s = self._unsettled_s if unsettled and occasion == self._listed[0] else now_s
         soon_s = min(max(_RETRY_S, (now_s - self._unsettled_s) / 4), LIST_EVERY_S)
         every_s = soon_s if unsettled else LIST_EVERY_S if moved else IDLE_LIST_EVERY_S
         if occasion == self._listed[0] and age_s < every_s and (catalog is not None or age_s < 1):
             return
-        if occasion != self._listed[0] and catalog is not None and catalog.backups:
+        if oids and oids != self._tablespaces:
+            self.flush(strict=False)
+        elif occasion != self._listed[0] and catalog is not None and catalog.backups:
             self._extend_window(catalog)
+        self._tablespaces = oids
         self._checked_s = now_s
         self.relist(QUERY_LIMIT_S)
         self._listed, self._problem = (occasion, listing.settled_lsn), ""
@@ -189,6 +208,9 @@ class ArchiveWatch:
         spec = ListRepository(self._listing(shown), backups.version == 0 and is_primary(shown), verify_s)
         result = self._context.query(spec, limit_s)
         assert result.catalog is not None
+        if is_primary(shown) and self._disown(spec.listing, result.catalog):
+            result = self._context.query(replace(spec, listing=self._listing(self._shown)), limit_s)
+        assert result.catalog is not None
         listed = backups.stanza, backups.version, result.catalog
         assessed = shown.state.format >= NoteAssessedCatalog.since_format
         self._context.propose(
@@ -196,13 +218,50 @@ class ArchiveWatch:
         )
         return result
 
+    def _disown(self, listing: Listing, catalog: Catalog) -> bool:
+        """Mark the listed segments that this primary has not written, and pass over them. Return whether there are any.
+
+        One that it has archived is its own, because pgBackRest refuses other content under a stored name.
+        """
+        if listing.settled_lsn is None or catalog.archived_lsn <= listing.settled_lsn:
+            return False
+        with closing(self._monitor()) as monitor:
+            ((position, timeline, size_text),) = monitor.execute(_POSITION, limit_s=FLUSH_LIMIT_S)
+            lsn, size = parse_lsn(position or ""), int(size_text or 0)
+            if int(timeline or "0", 16) != catalog.timeline:
+                return False
+            if any(each.stop_lsn > lsn for each in catalog.backups if each.timeline == catalog.timeline):
+                # This server may be the clone, or may have been reverted. It must not spoil the other's windows.
+                raise PostgresError("a backup has more WAL than this primary, so another server uses the stanza")
+            history = History(listing.timeline, listing.forks or (), size)
+            numbers = range(listing.settled_lsn // size, catalog.archived_lsn // size)
+            waiting = [n for n in numbers[:PUSHES_PER_ROUND] if not self._is_archived(history.file_of(n), size)]
+            foreign = [n for n in waiting if n >= lsn // size]
+            repository = Repository(self._context.site, listing.stanza)
+            for number in set(waiting[:1]).difference(foreign):  # the archiver will stop at the others in turn
+                stanza, file = repository.describe(), self._context.wal_dir / history.file_of(number)
+                if stanza is not None and differs(repository, stanza, file):
+                    foreign.insert(0, number)
+            for number in foreign:
+                repository.mark(history.file_of(number), FOREIGN_MARK)
+            for number in foreign:
+                self._context.events.emit("backup.error", "error", error=f"{history.file_of(number)}: {FOREIGN}")
+                if number >= lsn // size:  # a new backup needs segments whose names are free
+                    _switch(monitor)
+                if not self.second:
+                    ArchiveStatus(self._context.wal_dir).give_up(history.file_of(number))
+        return bool(foreign)
+
+    def _monitor(self) -> Monitor:
+        section = self._context.config.postgresql
+        return Monitor(section.socket_dir, section.port)
+
     def flush(self, *, strict: bool = True) -> str:
         """Archive a new commit, so that every earlier moment can be restored. Return the segment's name."""
-        section, until_s = self._context.config.postgresql, time.monotonic() + FLUSH_LIMIT_S
-        with closing(Monitor(section.socket_dir, section.port)) as monitor:
-            monitor.execute("SELECT pg_current_xact_id()", limit_s=FLUSH_LIMIT_S)
-            ((name, size),) = monitor.execute(_SWITCH, limit_s=FLUSH_LIMIT_S)
-        name, segment_bytes, first_lsn = name or "", int(size or 0), self._archived_lsn()
+        until_s = time.monotonic() + FLUSH_LIMIT_S
+        with closing(self._monitor()) as monitor:
+            name, segment_bytes = _switch(monitor)
+        first_lsn = self._archived_lsn()
         done = self._is_settled if strict else self._is_archived
         while not done(name, segment_bytes) and time.monotonic() < until_s:
             time.sleep(0.02)

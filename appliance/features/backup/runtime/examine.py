@@ -43,7 +43,7 @@ from appliance.features.backup.runtime.context import QUERY_LIMIT_S, ask
 from appliance.features.backup.runtime.groups import chosen_point, new_point, undo_point
 from appliance.features.backup.runtime.way_back import ways_back
 from appliance.features.backup.soundness import damage_in_words, override, remedy, unreplaced
-from appliance.features.backup.windows import target_in_words
+from appliance.features.backup.windows import NEW_TABLESPACE, target_in_words
 from appliance.features.withdrawals.examine import withdrawal_checks
 from appliance.frozen import replace
 from appliance.ha.admission.bootstrap import bootstrap_checks
@@ -165,6 +165,8 @@ def _archive(context: RequestContext, cluster: ClusterAccess, *, second: bool) -
     if (gap := catalog.open_gap) is not None:
         missing = f"WAL from {format_lsn(gap.start_lsn)} to {format_lsn(gap.end_lsn)} is missing"
         yield Check("backup.gap", "", False, f"{missing}; nothing after it can be restored until the next backup")
+    elif catalog.ends_at_tablespace:
+        yield Check("backup.new_tablespace", "", False, f"the last window ends because {NEW_TABLESPACE}")
 
 
 def _bootstrap(wish: requests.Bootstrap, context: RequestContext, cluster: ClusterAccess) -> Examined:

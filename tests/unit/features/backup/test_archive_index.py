@@ -12,7 +12,7 @@ from appliance.cluster.values import Position
 from appliance.features.backup import windows
 from appliance.features.backup.jobs.archive_index import AT_ONCE, ArchiveIndex
 from appliance.features.backup.jobs.checksums import PART, matches
-from appliance.features.backup.repository import Stanza
+from appliance.features.backup.repository import Stanza, StoredSegments
 from appliance.features.backup.retention import successor
 from appliance.features.backup.windows import History
 from tests.unit.cluster.building import BACKUP
@@ -24,7 +24,7 @@ def indexed(files):
     sizes = {"{:08X}{:08X}{:08X}".format(line, *divmod(n, PER_FOLDER)): count for (line, n), count in files.items()}
     repository = SimpleNamespace(
         archive_folders=lambda _: (sorted({name[:16] for name in sizes}), []),
-        segment_sizes=lambda _, folder: {name: count for name, count in sizes.items() if name.startswith(folder)},
+        segments=lambda _, folder: StoredSegments({name: n for name, n in sizes.items() if name.startswith(folder)}),
     )
     return ArchiveIndex(repository, Stanza(15, "15-1", (), SIZE))
 

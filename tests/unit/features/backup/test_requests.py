@@ -69,7 +69,7 @@ def test_bad_options_give_exit_code_2_and_send_nothing(run, node):
         "restore --to 01/02/2026": "2026-01-02T00:00Z or 2026-02-01T00:00Z",
         "restore --to -soon": "--to",
         "restore --to -9999999d": "--to",
-        "restore --to '0001-01-01 00:00+14'": "before any backup",
+        "restore --to '0001-01-01 00:00+14'": "must be after 1970",
         "restore --to-lsn 3000000": "--to-lsn",
         f"restore --to-name {'x' * 64}": "name",
         "restore --latest --timeline 0": "--timeline",

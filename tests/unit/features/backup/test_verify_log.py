@@ -49,5 +49,6 @@ def test_a_result_that_is_not_understood_does_not_pass(lines):
 
 
 def test_a_duplicate_segment_is_named():
-    with pytest.raises(PostgresError, match=f"two files for WAL segment {SEGMENT}"):
-        read(f"P00   INFO: duplicate WAL '{SEGMENT}' for '15-1' exists, skipping")
+    log = VerifyLog()
+    log.read(f"P00   INFO: duplicate WAL '{SEGMENT}' for '15-1' exists, skipping")
+    assert log.duplicates == {SEGMENT}

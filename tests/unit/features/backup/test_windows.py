@@ -153,3 +153,22 @@ def test_100000_segments_are_listed_exactly_and_the_state_gets_only_the_newest_e
     assert (len(whole.windows), len(whole.gaps), whole.archived_lsn) == (100, 99, 99_999 * SIZE)
     newest = Catalog(51, 0.0, whole.archived_lsn, whole.backups[100:], whole.windows[80:], whole.gaps[79:])
     assert windows.shortened(whole) == newest
+
+
+def test_a_new_tablespace_ends_a_window_without_a_gap_until_the_next_backup():
+    history, first = History(1, (), SIZE), taken(1, 1, 20)
+
+    def found(*backups):
+        return windows.catalog(history, backups, [(0, END)], lambda _, end_lsn: end_lsn * 10.0, 0.0, END, (), (5,))
+
+    assert (found(first).windows[-1].end_lsn, found(first).gaps, found(first).ends_at_tablespace) == (
+        5 * SIZE,
+        (),
+        True,
+    )
+    for target in (Target(), Target("lsn", lsn=6 * SIZE)):
+        with pytest.raises(TargetError, match="creates a tablespace"):
+            windows.resolve("shop", target, history, found(first))
+    assert found(first, taken(1, 4 * SIZE, 7 * SIZE)).ends_at_tablespace, "this backup's own WAL creates it"
+    later = found(first, taken(1, 7 * SIZE, 8 * SIZE))
+    assert (len(later.windows), later.ends_at_tablespace) == (2, False)
