@@ -1,7 +1,9 @@
 """Format text, counts, sizes, durations and times consistently for the command line and the status page."""
 
 import re
-import time
+from datetime import UTC, datetime
+
+_LAST_UNIX_S = 253402300799
 
 CONTROLS = re.compile(r"[\x00-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 """Characters that end a line, control a terminal, reorder the text around them, or cannot be encoded."""
@@ -44,6 +46,11 @@ def lag_times(receive_s: float | None, replay_s: float | None) -> str:
     return receive + replay
 
 
+def utc_datetime(unix_s: float) -> datetime:
+    """Convert a stored time. Earlier releases have accepted some after the year 9999, which show as its end."""
+    return datetime.fromtimestamp(min(unix_s, _LAST_UNIX_S), UTC)
+
+
 def utc(unix_s: float) -> str:
     """Format a time as `2026-12-26 13:05:00+00`, which `--to` accepts. Fractions of a second are dropped."""
-    return time.strftime("%Y-%m-%d %H:%M:%S+00", time.gmtime(unix_s))
+    return f"{utc_datetime(unix_s):%Y-%m-%d %H:%M:%S}+00"

@@ -241,8 +241,7 @@ def time_of(option: str, text: str, *, sign: str) -> datetime:
     pattern = r"(?:now ?)?\+(.+)|in (.+)|(.+) from now" if sign == "+" else r"(?:now ?)?-(.+)|(.+) ago"
     found = now if written.lower() == "now" else None
     if relative := re.fullmatch(pattern, written, re.IGNORECASE):
-        with suppress(OverflowError):  # read_time then refuses it
-            found = now + int(f"{sign}1") * timedelta(seconds=seconds(option, "".join(relative.groups(""))))
+        found = now + int(f"{sign}1") * timedelta(seconds=seconds(option, "".join(relative.groups(""))))
     try:
         found = found or read_time(written, now, future=sign == "+")
     except InputError as error:

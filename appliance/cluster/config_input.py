@@ -8,6 +8,7 @@ Patroni's extra keys are resolved here, before the document is proposed, and `re
 import re
 from collections import Counter
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 
 from appliance.cluster import patroni_keys as patroni
 from appliance.cluster import spelling
@@ -23,7 +24,7 @@ from appliance.cluster.config import (
     read_policy,
     read_setting,
 )
-from appliance.cluster.config_parsers import ConfigError, is_logical
+from appliance.cluster.config_parsers import LONGEST_S, ConfigError, duration_s, is_logical
 from appliance.cluster.declared.policy import SETTINGS as DECLARED
 from appliance.cluster.declared.spelling import objects
 from appliance.cluster.slots.policy import RESERVED
@@ -239,6 +240,7 @@ def ambiguities(document: Document) -> Iterator[str]:
     """Yield what would be dropped or cannot work. `read_policy` must accept every document that was ever stored."""
     settings = flat(document)
     yield from _in_unnamed_section(settings)
+    yield from _too_long(settings)
     for key in sorted(_PARAMETERS):
         names = section if isinstance(section := settings.get(key), Mapping) else {}
         for twice in (name for name, count in Counter(map(str.lower, names)).items() if count > 1):
@@ -258,6 +260,14 @@ def ambiguities(document: Document) -> Iterator[str]:
     for slot in ignored if isinstance(ignored, list) else ():
         if isinstance(slot, Mapping) and slot.get("type") not in (None, "physical", "logical"):
             yield f"ignore_slots: {slot['type']!r} is not a slot type; use physical or logical"
+
+
+def _too_long(settings: Document) -> Iterator[str]:
+    for key in sorted(settings.keys() & KNOWN_KEYS):
+        if field_of(key).endswith(("_s", "_days")):
+            with suppress(ConfigError):  # `read_policy` reports it, or the value is `off`
+                if duration_s(key, settings[key]) > LONGEST_S:
+                    yield f"{key}: {settings[key]!r} is too long; use at most 100y"
 
 
 def _in_unnamed_section(settings: Document) -> Iterator[str]:

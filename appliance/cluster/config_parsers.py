@@ -31,6 +31,8 @@ _BASEBACKUP = {
 """The options that leave the copy's layout as it is: https://www.postgresql.org/docs/current/app-pgbasebackup.html"""
 _PROBLEMS_SHOWN = 5
 _MOST_STANDBYS = 8
+LONGEST_S = 100 * 365 * 86400
+"""The limit for every duration that is entered, and for how far ahead a time may be. Stored ones can be longer."""
 
 Reader = Callable[[str, object], object]
 
@@ -86,7 +88,9 @@ def typed_duration_s(key: str, value: object) -> float:
     """Parse a duration in any spelling. Stored values use `duration_s`, which every release reads alike."""
     if readings := spelling.duration_readings(value):
         raise ConfigError(f"{key}: {value!r} is ambiguous; write {readings}")
-    return duration_s(key, spelling.duration(value))
+    if (seconds := duration_s(key, spelling.duration(value))) > LONGEST_S:
+        raise ConfigError(f"{key}: {value!r} is too long; use at most 100y")
+    return seconds
 
 
 def size_bytes(key: str, value: object) -> int:

@@ -80,6 +80,12 @@ def _seconds(value: object) -> float:
         raise ValueError(str(error).removeprefix(": ")) from None
 
 
+def _timeout(value: object) -> float:
+    if not 0.001 <= (seconds := _seconds(value)) <= 86400:
+        raise ValueError(f"{value!r} is out of range; use 1ms to 1d")
+    return seconds
+
+
 def _interval(value: object) -> float:
     if value is False or value == "off":
         return 0.0
@@ -181,7 +187,8 @@ NodeName = Annotated[str, AfterValidator(node_name)]
 SqlName = Annotated[str, AfterValidator(_sql_name)]
 Seconds = Annotated[float, BeforeValidator(_seconds)]
 Interval = Annotated[float, BeforeValidator(_interval)]
-ElectionTimeout = Annotated[tuple[Seconds, Seconds], AfterValidator(_election_timeout)]
+Timeout = Annotated[float, BeforeValidator(_timeout)]
+ElectionTimeout = Annotated[tuple[Timeout, Timeout], AfterValidator(_election_timeout)]
 SegmentMb = Annotated[int, BeforeValidator(_segment_mb)]
 Priority = Annotated[int, Field(strict=True, ge=0, le=1000)]
 ApplyDelay = Annotated[str, BeforeValidator(_apply_delay)]

@@ -8,7 +8,7 @@ from typing import Literal
 from pydantic import Field, ValidationError
 
 from appliance.config.errors import problems_of
-from appliance.config.parsers import Seconds
+from appliance.config.parsers import Seconds, Timeout
 from appliance.config.section import Section
 from appliance.input import read_file, read_yaml
 
@@ -27,7 +27,7 @@ class Query(Section):
     database: str = Field("postgres", description="a database name")
     user: str = Field("", description="the name of the PostgreSQL role that the query logs in as")
     every: Seconds = Field(30.0, description="a duration, like 30s")
-    timeout: Seconds = Field(5.0, description="a duration, like 5s")
+    timeout: Timeout = Field(5.0, description="a duration, like 5s")
 
 
 def load_queries(path: Path) -> Mapping[str, Query]:

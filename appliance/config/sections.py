@@ -21,6 +21,7 @@ from appliance.config.parsers import (
     Seconds,
     SegmentMb,
     SqlName,
+    Timeout,
     Url,
     Vip,
     WatchdogMode,
@@ -53,7 +54,7 @@ class CallbacksSection(Section):
     on_restart: Program | None = Field(None, description="a command line that starts with an absolute path")
     on_reload: Program | None = Field(None, description="a command line that starts with an absolute path")
     on_role_change: Program | None = Field(None, description="a command line that starts with an absolute path")
-    timeout: Seconds = Field(60.0, description="a duration, like 60s")
+    timeout: Timeout = Field(60.0, description="a duration, like 60s")
     primary_role: Literal["primary", "master"] = Field("primary", description="primary, or master as in Patroni 3")
 
     @property
@@ -202,7 +203,7 @@ class WebhooksSection(Section):
 
     urls: tuple[Url, ...] = Field((), description="a list, like [https://hooks.example.com/shop]")
     secret_file: AbsolutePath | None = Field(None, description="the absolute path of a file with the signing secret")
-    timeout: Seconds = Field(5.0, description="a duration, like 5s")
+    timeout: Timeout = Field(5.0, description="a duration, like 5s")
 
 
 NO_WEBHOOKS = WebhooksSection.model_construct()

@@ -12,6 +12,7 @@ from zoneinfo import ZoneInfo, available_timezones
 from appliance.input.limits import InputError
 
 _LONGEST = 100
+TIME_RANGE = "a time must be after 1970, and at most 100 years from now"
 _CLOCK = re.compile(
     r"(?:^| |(?<=\d)T)(?:AT )?(?P<hour>\d\d?)(?::(?P<minute>\d\d)(?::(?P<second>\d\d(?:[.,]\d+)?))?|(?= ?[AP]M\b))"
     r"(?!\d)(?: ?(?P<half>[AP]M)\b)?"
@@ -24,6 +25,10 @@ _WEEKDAYS = ("MONDAY", "TUESDAY", "WEDNESDAY", "THURSDAY", "FRIDAY", "SATURDAY",
 _RELATIVE_DAYS = {"YESTERDAY": -1, "TODAY": 0, "TOMORROW": 1}
 _NAMED_MONTHS = ("%b %d %Y", "%B %d %Y", "%d %b %Y", "%d %B %Y")
 _DATES = ("%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y", "%d-%b-%Y", *_NAMED_MONTHS)
+
+
+def is_possible(moment: datetime) -> bool:
+    return datetime(1971, 1, 1, tzinfo=UTC) <= moment <= datetime.now(UTC) + timedelta(days=36500)
 
 
 def read_time(text: str, now: datetime, *, future: bool) -> datetime:

@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from typing import Protocol
 
 from appliance.cluster.config import Policy
-from appliance.cluster.zones.members import zone_of
 from appliance.frozen import replace
 from appliance.ha.model.host_setup import HostSetup
 from appliance.ha.model.observation import Alert
@@ -49,10 +48,8 @@ class ReportAdditions:
         self._stall_watch.observe_disks(report.storage, self.replica.take_longest_sync_s())
         alerts = [alert for part in self.alerting for alert in part.alerts]
         report = replace(report, alerts=(*report.alerts, *alerts), server_certificate=self.certificates.served())
-        has_zones = any(zone_of(member) for member in self.replica.view().state.members.values())
-        if has_zones:
-            connected = frozenset(peer.name for peer in self.replica.status().peers if peer.connected)
-            report = replace(report, peers=connected)
+        connected = frozenset(peer.name for peer in self.replica.status().peers if peer.connected)
+        report = replace(report, peers=connected)
         with contained("Router", self.defects.record):
             report = self.router.amend(report)
         report = self.features.amend(report)

@@ -14,6 +14,7 @@ from appliance.cluster.records import HistoryEntry, Operation
 from appliance.cluster.redaction import hidden_message, hidden_parameter
 from appliance.cluster.values import FailedBootstrap, Member, NodeRole, Rest, Scalar
 from appliance.frozen import frozen, replace
+from appliance.ha.admission.restart import usable_hint
 from appliance.ha.election.fitness import faults
 from appliance.ha.model.activity import Activity
 from appliance.ha.model.lag import replay_left_s
@@ -267,6 +268,7 @@ def cluster_view(
     features = features or FeatureCalls()
     views: dict[str, Any] = {**UNUSED, **features.views(present)}
     advice = (*server_certificate_notices(present), *features.collect("notices", present))
+    advice = tuple(replace(each, hint=usable_hint(state, present.heard(), each.hint)) for each in advice)
     held, found = state.appointment, findings(present, features)  # last, to include the failures above
     judged = judge(present, found)
     spare = can_lose(present) if judged.cluster in {"healthy", "degraded"} else 0

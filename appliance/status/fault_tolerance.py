@@ -15,6 +15,7 @@ from appliance.ha.model.slow_disk import has_slow_journal, why_slow
 from appliance.ha.model.storage import is_able
 from appliance.status import durability
 from appliance.status.current import CurrentStatus
+from appliance.status.following import unreliable
 
 _DRY_RUNS = 100
 """The limit for each number of lost nodes. A tolerance that would need more dry runs is not claimed."""
@@ -27,9 +28,10 @@ def votes(present: CurrentStatus, without: frozenset[str] = frozenset()) -> tupl
     return sum(raft.peers.get(name, True) for name in voters & present.heard().keys() - without), len(voters)
 
 
-def slow_voters(present: CurrentStatus) -> frozenset[str]:
-    """Return the members whose Raft journal is on a slow disk. Each log entry waits for it once a quorum needs them."""
-    return frozenset(name for name, seen in present.heard().items() if has_slow_journal(seen.report.storage))
+def doubtful_voters(present: CurrentStatus) -> frozenset[str]:
+    """Return the members that a quorum must not need: each log entry would wait for a slow journal."""
+    slow = frozenset(name for name, seen in present.heard().items() if has_slow_journal(seen.report.storage))
+    return slow | unreliable(present)
 
 
 def can_lose(present: CurrentStatus) -> int:
@@ -43,9 +45,9 @@ def can_lose(present: CurrentStatus) -> int:
         return 0
     if state.synchronous and durability.undermined(present):
         return 0
-    there, voters = votes(present, without=slow_voters(present))
+    there, voters = votes(present, without=doubtful_voters(present))
     if state.primary is None:
-        spare = set(leader_candidates(state, present.heard())) - {state.standby_leader}
+        spare = set(leader_candidates(state, present.heard())) - {state.standby_leader} - unreliable(present)
         return max(0, min(there - voters // 2 - 1, len(spare)))
     standbys = able_standbys(present)
     for count in range(1, there - voters // 2):
@@ -59,12 +61,12 @@ def can_lose(present: CurrentStatus) -> int:
 
 def able_standbys(present: CurrentStatus) -> dict[str, ReportSeen]:
     """Return the standbys that are known to be able to vote without delay, with the latest position known of each."""
-    state = present.state
+    state, left_out = present.state, unreliable(present)
     able = {name: seen for name, seen in present.heard().items() if is_able(state.members[name], seen, present.policy)}
     return {
         name: replace(seen, report=replace(seen.report, lsn=present.flushed_lsn(seen.report)))
         for name, seen in able.items()
-        if not why_slow(seen.report.storage)
+        if name not in left_out and not why_slow(seen.report.storage)
     }
 
 
@@ -80,7 +82,7 @@ def takes_over(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> bool:
         return False
     # A standby streams from the new primary only after it has replayed the WAL that it has.
     followers = [name for name, seen in left.items() if name != winner and not replays_slowly(seen.report)]
-    has_standby = any(confirms(state.members[name]) for name in followers)
+    has_standby = any(confirms(state.members[name]) and left[name].report.streaming for name in followers)
     return has_standby or not blocks_without_standby(state, policy)
 
 

@@ -4,6 +4,7 @@ A pure function of the status snapshot. The most severe finding determines the h
 """
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Literal
 
 from appliance.cluster import old_texts
@@ -13,7 +14,7 @@ from appliance.cluster.redaction import hidden_message
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.values import Member, NodeRole
 from appliance.frozen import replace
-from appliance.ha.admission.restart import switchover_refusals
+from appliance.ha.admission.restart import usable_hint
 from appliance.ha.election import clock_drift
 from appliance.ha.model import slow_disk, storage
 from appliance.ha.model.activity import Work, progresses
@@ -22,6 +23,7 @@ from appliance.ha.model.reports import Report
 from appliance.status import commits, durability
 from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls
+from appliance.status.following import following_findings
 from appliance.status.health import health_findings
 from appliance.status.lag import archive_lag, receive_lag, replay_lag
 from appliance.status.protections import protection_findings
@@ -52,20 +54,18 @@ def verdict(found: tuple[Finding, ...]) -> Verdict:
 def findings(present: CurrentStatus, features: FeatureCalls | None = None) -> tuple[Finding, ...]:
     """Return all findings except the `degraded` ones about members in maintenance, the most severe first."""
     in_maintenance = {member.name for member in present.state.members.values() if member.maintenance is not None}
+    usable = partial(usable_hint, present.state, present.heard())
     current = (
-        replace(found, message=hidden_message(found.message), hint=_usable(present, hidden_message(found.hint)))
+        replace(
+            found,
+            message=hidden_message(found.message),
+            hint=usable(hidden_message(found.hint)),
+        )
         for found in _all(present, features or FeatureCalls())
         if found.severity != "degraded" or found.member not in in_maintenance
     )
     # A removal is the reason for the lost quorum, so it stays above that.
     return tuple(sorted(current, key=lambda found: (found.code != "node.removed", SEVERITIES.index(found.severity))))
-
-
-def _usable(present: CurrentStatus, hint: str) -> str:
-    """Leave --rolling out of a restart that would be refused with it."""
-    if " --rolling`" in hint and present.state.primary and switchover_refusals(present.state, present.heard()):
-        return hint.replace(" --rolling`", "`, which interrupts writes because no switchover is possible")
-    return hint
 
 
 def _all(present: CurrentStatus, features: FeatureCalls) -> Iterator[Finding]:
@@ -75,6 +75,7 @@ def _all(present: CurrentStatus, features: FeatureCalls) -> Iterator[Finding]:
         _contact,
         _primary if instead is None else lambda _: iter(instead),
         _standbys,
+        following_findings,
         _storage,
         archive_lag,
         _raft,

@@ -50,6 +50,7 @@ NODE_TYPES = (
     (values.NodeName, "name"),
     (values.Priority, "integer"),
     (values.Program, "command"),
+    (values.Timeout, "duration"),
     (values.Reachable, "address"),
     (values.Seconds, "duration"),
     (values.SegmentMb, "size"),

@@ -107,7 +107,7 @@ def _shown(
         shown,
         log=f"{max(0, heard[leader].vitals.index - report.vitals.index)} behind" if leader in heard else "?",
         config=f"v{report.vitals.config_version}{' not loaded' * (member.config_loaded is False)}"
-        f"{', restart pending' * bool(report.pending)}",
+        f"{', restart pending for ' * bool(report.pending)}{', '.join(sorted(report.pending))}",
         certificate=_certificate(report, present.published.wall_time),
         watchdog=_watchdog(report),
         disk=_disk(report),

@@ -4,7 +4,6 @@ A pure function of the status snapshot. The wording may change; programs should 
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from datetime import UTC, datetime
 
 from appliance.api.page.members import MemberShown, members_shown
 from appliance.api.page.panels import ActivityPanel, BackupsShown, CitusShown
@@ -25,7 +24,7 @@ from appliance.status.features import FeatureCalls
 from appliance.status.findings import Verdict
 from appliance.status.history import ChangeView, history_view
 from appliance.status.snapshot import SAMPLES_KEPT, Finding, NodeSnapshot, Sample
-from appliance.words import size, span
+from appliance.words import size, span, utc_datetime
 
 EVENTS_SHOWN = 30
 LEADERSHIP_S = 30 * 86400
@@ -163,7 +162,7 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
 
 
 def _moment(unix_s: float) -> str:
-    return f"{datetime.fromtimestamp(unix_s, UTC):%Y-%m-%d %H:%M:%SZ}"
+    return f"{utc_datetime(unix_s):%Y-%m-%d %H:%M:%SZ}"
 
 
 def _subjects(view: ClusterView) -> str:

@@ -5,7 +5,7 @@ Keys that Patroni omits when false are omitted here too, because check_patroni t
 
 import json
 from collections.abc import Iterator, Mapping
-from datetime import UTC, datetime
+from datetime import datetime
 
 from appliance import __version__
 from appliance.api.patroni.health import health, replication_state, tidy
@@ -22,12 +22,11 @@ from appliance.ha.model.reports import ReportSeen
 from appliance.status.cluster import UNKNOWN, hidden_pending, member_state
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot
+from appliance.words import utc_datetime
 
 EMULATED_VERSION = "4.1.4"
 """The emulated Patroni API version. check_patroni reads it."""
 
-_LAST_UNIX_S = 253402300799
-"""The end of the year 9999. A later time cannot be formatted, and must not make a health check fail."""
 
 HEALTH_TAGS_BYTES = 2048
 """The size of the tags in the body of a health check. `/patroni` and `/cluster` show all tags."""
@@ -206,7 +205,7 @@ def _scheduled(state: ClusterState, kind: OperationKind) -> Iterator[tuple[Opera
     """Yield the scheduled operations with their times, earliest first."""
     later = (o for o in state.operations if o.phase is Phase.SCHEDULED and o.kind is kind)
     for operation in sorted(later, key=lambda operation: operation.due_unix_s or 0.0):
-        yield operation, datetime.fromtimestamp(min(operation.due_unix_s or 0.0, _LAST_UNIX_S), UTC).isoformat()
+        yield operation, utc_datetime(operation.due_unix_s or 0.0).isoformat()
 
 
 def _scheduled_switchover(state: ClusterState) -> Document:

@@ -32,6 +32,7 @@ from appliance.ha.model.requests import (
     Switchover,
 )
 from appliance.input import InputError
+from appliance.input.times import TIME_RANGE, is_possible
 from appliance.status.repeats import MISMATCH, REPEATED
 from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 
@@ -318,6 +319,8 @@ def _moment(caller: Caller, value: object) -> float | None:
         raise _Refused(400, "Timezone information is mandatory for the scheduled timestamp")
     if found < datetime.now(UTC) and not caller.retries:
         raise _Refused(422, "Cannot schedule an event in the past")
+    if not is_possible(found):
+        raise _Refused(422, f"Cannot schedule this event: {TIME_RANGE}")
     return found.timestamp()
 
 

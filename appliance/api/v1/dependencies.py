@@ -10,10 +10,11 @@ from appliance.api.http.auth import Requester, sees_secrets
 from appliance.api.http.dispatcher import KEY_PATTERN, Dispatcher, new_id
 from appliance.api.http.problem import Mistake, ProblemError, problem
 from appliance.api.v1.schemas import Body, ConfigView
-from appliance.cluster.config_parsers import ConfigError, typed_duration_s
+from appliance.cluster.config_parsers import LONGEST_S, ConfigError, typed_duration_s
 from appliance.cluster.json_values import to_json
 from appliance.cluster.records import Config
 from appliance.cluster.redaction import hidden_setting
+from appliance.cluster.spelling import duration_text
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.idempotency import digest_of
 from appliance.ha.model import requests
@@ -30,11 +31,15 @@ def _dispatcher(request: Request) -> Dispatcher:
     return dispatcher
 
 
-def parse_duration_s(field: str, text: str) -> float:
+def parse_duration_s(field: str, text: str, longest_s: float = LONGEST_S) -> float:
     try:
-        return typed_duration_s(field, text)
+        seconds = typed_duration_s(field, text)
     except ConfigError as error:
         raise ProblemError(problem(422, "request.invalid", str(error))) from None
+    if not 0 < seconds <= longest_s:
+        detail = f"{field}: must be above 0s and at most {duration_text(longest_s)}"
+        raise ProblemError(problem(422, "request.invalid", detail))
+    return seconds
 
 
 def _wait_s(wait: Annotated[str, Query(description="How long to wait for completion, such as `30s`.")] = "0s") -> float:

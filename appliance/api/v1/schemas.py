@@ -2,9 +2,19 @@
 
 import re
 from collections.abc import Mapping
+from datetime import datetime
 from typing import Annotated, Literal, Self
 
-from pydantic import AwareDatetime, BaseModel, BeforeValidator, ConfigDict, Field, StrictBool, model_validator
+from pydantic import (
+    AfterValidator,
+    AwareDatetime,
+    BaseModel,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    StrictBool,
+    model_validator,
+)
 from pydantic_core import PydanticCustomError
 
 from appliance.api.http.body import NAME_LIMIT
@@ -15,17 +25,30 @@ from appliance.cluster.values import NodeRole
 from appliance.frozen import frozen, replace
 from appliance.ha.election.candidates import Prospect
 from appliance.ha.model.checks import Check
+from appliance.input.times import TIME_RANGE, is_possible
 from appliance.status.cluster import MemberView
 from appliance.status.history import ChangeView
 from appliance.status.snapshot import HostCheck
 
 KEYS_LIMIT = 32
-_LAST_YEAR = 9999
-_FIRST_YEAR = 1971
 Name = Annotated[str, Field(max_length=NAME_LIMIT)]
 _From = Annotated[Name, Field(alias="from", description="Refuse the request unless this member is the primary.")]
 Text = Annotated[str, Field(max_length=1000)]
-_At = Annotated[AwareDatetime | None, Field(description="The start time, with a time zone. Null means immediately.")]
+
+
+def _with_minutes(time: object) -> object:
+    """Accept a zone without minutes, as PostgreSQL prints it."""
+    return f"{time}:00" if isinstance(time, str) and re.search(r":\d\d(\.\d+)?[+-]\d\d$", time) else time
+
+
+def _in_range(time: datetime) -> datetime:
+    if not is_possible(time):
+        raise PydanticCustomError("time_out_of_range", TIME_RANGE)
+    return time
+
+
+Moment = Annotated[AwareDatetime, BeforeValidator(_with_minutes), AfterValidator(_in_range)]
+_At = Annotated[Moment | None, Field(description="The start time, with a time zone. Null means immediately.")]
 
 
 class Body(BaseModel):
@@ -46,15 +69,10 @@ class ReasonBody(Body):
     reason: Text = ""
 
 
-def _with_minutes(time: object) -> object:
-    """Accept a zone without minutes, as PostgreSQL prints it."""
-    return f"{time}:00" if isinstance(time, str) and re.search(r":\d\d(\.\d+)?[+-]\d\d$", time) else time
-
-
 class TargetBody(Body):
     """The point to restore. Give exactly one of `time`, `lsn`, `name` and `latest`."""
 
-    time: Annotated[AwareDatetime | None, BeforeValidator(_with_minutes), Field(description="With a time zone.")] = None
+    time: Annotated[Moment | None, Field(description="With a time zone.")] = None
     lsn: Annotated[str | None, Field(pattern=r"^[0-9A-Fa-f]{1,8}/[0-9A-Fa-f]{1,8}$")] = None
     name: Annotated[str | None, Field(pattern=r"^[^\x00-\x1f]{1,63}$", description="A restore point.")] = None
     latest: Annotated[StrictBool, Field(description="The last archived commit.")] = False
@@ -67,8 +85,6 @@ class TargetBody(Body):
     def _one_target(self) -> Self:
         if sum((self.time is not None, self.lsn is not None, self.name is not None, self.latest)) != 1:
             raise PydanticCustomError("one_target", "give exactly one of time, lsn, name and latest")
-        if self.time is not None and self.time.year < _FIRST_YEAR:
-            raise PydanticCustomError("time_too_early", "the time is before any backup")
         return self
 
     def value(self) -> Target:
@@ -92,16 +108,9 @@ class FromBackupBody(Body):
         StrictBool, Field(description="Leave the applications' passwords as they are in the backup.")
     ] = False
     repo_target_time: Annotated[
-        AwareDatetime | None,
-        BeforeValidator(_with_minutes),
+        Moment | None,
         Field(description="Read a versioned bucket as it was at this time."),
     ] = None
-
-    @model_validator(mode="after")
-    def _possible_time(self) -> Self:
-        if self.repo_target_time is not None and not _FIRST_YEAR <= self.repo_target_time.year < _LAST_YEAR:
-            raise PydanticCustomError("time_out_of_range", "no repository existed at repo_target_time")
-        return self
 
 
 class BootstrapBody(ReasonBody):

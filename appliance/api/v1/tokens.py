@@ -2,7 +2,6 @@
 
 import secrets
 import time
-from datetime import UTC, datetime
 
 from starlette.responses import JSONResponse
 
@@ -13,6 +12,7 @@ from appliance.api.v1.submission import accepted, create_token, responses
 from appliance.cluster.api_tokens import digest, told
 from appliance.cluster.records import ApiToken
 from appliance.ha.model import requests
+from appliance.words import utc_datetime
 
 _GIVEN = responses(
     (200, DryRun, "The result of a dry run."), (201, TokenView, "The new token. Its secret is shown only once.")
@@ -62,4 +62,4 @@ def _view(token: ApiToken, secret: str | None = None) -> TokenView:
 
 
 def _time(unix_s: float) -> str:
-    return datetime.fromtimestamp(unix_s, UTC).isoformat(timespec="seconds")
+    return utc_datetime(unix_s).isoformat(timespec="seconds")

@@ -184,8 +184,11 @@ def _client_context(endpoint: Endpoint) -> ssl.SSLContext:
 def tls_context(ca: str) -> ssl.SSLContext:
     """Load a CA file, or the system's CAs if `ca` is empty. Fail with exit code 2 if the file is unusable."""
     try:
-        return ssl.create_default_context(cafile=ca or None)
+        context = ssl.create_default_context(cafile=ca or None)
     except ssl.SSLError:
         raise CommandError(Code.USAGE, f"{ca}: not a PEM certificate; copy the cluster's ca.crt again") from None
     except OSError as error:
         raise CommandError(Code.USAGE, f"{ca}: {error.strerror or error}") from None
+    # Python 3.13 sets this. The node and libpq accept a CA without the key usage extension, as many have.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context

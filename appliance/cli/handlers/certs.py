@@ -194,12 +194,7 @@ def _life(text: str) -> timedelta:
     if found := re.fullmatch(r"([0-9]{1,6}) ?(m?)", text.strip()):
         readings = f"{found[1]}min or {30 * int(found[1])}d" if found[2] else f"{found[1]}s or {found[1]}d"
         raise CommandError(Code.USAGE, f"--valid-for: {text!r} is ambiguous; write {readings}")
-    life_s = seconds("--valid-for", text)
-    if not 1 <= life_s <= _LONGEST.total_seconds():
-        raise CommandError(
-            Code.USAGE, f"--valid-for: {text!r} is not a duration of at most 100y; use for example 30min, 365d or 10y"
-        )
-    return timedelta(seconds=life_s)
+    return timedelta(seconds=seconds("--valid-for", text, at_least_s=1.0))
 
 
 def _until(made: Described) -> str:

@@ -74,8 +74,10 @@ def _restarts(view: Document) -> Iterator[str]:
             members[name, pending["old_value"], pending["new_value"]].append(member["name"])
     for (name, running, _), names in sorted(members.items()):
         yield f"{name}: needs a restart; {running or 'the empty value'} is still in force on {', '.join(names)}"
-    if members:
-        yield f"{RESTART} restarts the members one by one"
+    if members and sum(member["role"] != "witness" for member in view["members"]) > 1:
+        yield f"{RESTART} restarts the members one by one, with a switchover"
+    elif members:
+        yield "`appliance restart --pending` restarts PostgreSQL, which interrupts writes"
 
 
 def _of_declarations(view: Document) -> list[str]:

@@ -3,7 +3,6 @@
 import platform
 import re
 from collections.abc import Sequence
-from datetime import UTC, datetime
 
 from appliance import __version__
 from appliance.cli.client.api import Document, connect
@@ -11,6 +10,7 @@ from appliance.cli.handlers.operation import operation_table
 from appliance.cli.handlers.restart import with_role, without_cluster
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit
+from appliance.words import utc_datetime
 
 _OPERATION_ID = re.compile(r"[A-Za-z0-9._:-]{1,128}")
 _LOSS_CAUSES = {"promotion": "promotion", "recovery": "`raft recover`", "other_site": "see the other site"}
@@ -71,7 +71,7 @@ def scheduled(output: Format) -> int:
 
 
 def _moment(unix_s: float) -> str:
-    return datetime.fromtimestamp(unix_s, UTC).isoformat(timespec="seconds").replace("+00:00", "Z")
+    return utc_datetime(unix_s).isoformat(timespec="seconds").replace("+00:00", "Z")
 
 
 def whom(operation: Document) -> str:

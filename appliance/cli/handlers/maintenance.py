@@ -14,6 +14,7 @@ from appliance.cli.term.output import Table, emit, say
 from appliance.cli.term.progress import waiting
 from appliance.input import InputError, read_single
 from appliance.status.config_changes import as_typed
+from appliance.words import utc_datetime
 
 
 def pause(for_: str, reason: str, manner: RunOptions) -> int:
@@ -92,7 +93,7 @@ def _report(view: Document, line: str, manner: RunOptions) -> None:
 
 def _end(rest: Document | None) -> str:
     until = (rest or {}).get("until_unix_s")
-    return "" if until is None else f" until {time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime(until))}"
+    return "" if until is None else f" until {utc_datetime(until):%Y-%m-%dT%H:%M:%SZ}"
 
 
 def _path(member: str, what: str) -> str:

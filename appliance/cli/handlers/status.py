@@ -13,7 +13,7 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted, redraw, rendered, say
 from appliance.cluster import old_texts
 from appliance.features.registry import FEATURES
-from appliance.words import lag_times, size
+from appliance.words import lag_times, size, utc_datetime
 
 MARKS: Mapping[str, tuple[str, str]] = {
     "healthy": ("✓", "good"),
@@ -163,13 +163,15 @@ def _member(member: Mapping[str, Any], raft: Mapping[str, Any]) -> list[str]:
 def _pause(rest: Mapping[str, Any]) -> str:
     """Describe a cluster pause (R17)."""
     until = rest["until_unix_s"]
-    end = f"until {datetime.fromtimestamp(until, UTC):%Y-%m-%d %H:%M:%SZ}" if until else "until `appliance resume`"
+    end = f"until {utc_datetime(until):%Y-%m-%d %H:%M:%SZ}" if until else "until `appliance resume`"
     why = f" ({rest['reason']})" if rest["reason"] else ""
     return f"{end}, by {rest['requester']}{why}: automatic failover and restarts are disabled"
 
 
 def _state(member: Mapping[str, Any]) -> str:
-    known = {"restart pending": member["pending_restart"], "maintenance": member["maintenance"]}
+    pending = sorted(member["pending_restart"])
+    named = f"{pending[0]} and {len(pending) - 1} more" if len(pending) > 1 else "".join(pending)
+    known = {f"restart pending for {named}": pending, "maintenance": member["maintenance"]}
     known["old configuration"] = member.get("config_loaded") is False
     notes = [note for note, holds in known.items() if holds]
     return f"{member['state']} ({', '.join(notes)})" if notes else str(member["state"])

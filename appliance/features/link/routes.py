@@ -61,7 +61,10 @@ _INVITED = responses(
 @router.post("/invitations", status_code=201, response_model=None, responses=_INVITED)
 async def invite_link(asked: Submitted, body: LinkInviteBody = LinkInviteBody()) -> JSONResponse:
     """Create a token that lets one cluster or arbiter link to this cluster."""
-    secret, expires_s = secrets.token_urlsafe(32), time.time() + _lifetime_s(body.valid_for)
+    secret, expires_s = (
+        secrets.token_urlsafe(32),
+        time.time() + parse_duration_s("valid_for", body.valid_for, _LONGEST_S),
+    )
     link = Link(secrets.token_hex(token.ID_BYTES), body.kind, body.peer, None, token.digest(secret), expires_s)
     reply = await create_token(asked.as_given(body), InviteRequest(link))
     if asked.dry_run:
@@ -79,13 +82,6 @@ async def invite_link(asked: Submitted, body: LinkInviteBody = LinkInviteBody())
     )
     expires_at = datetime.fromtimestamp(expires_s, UTC).isoformat(timespec="seconds")
     return answer(LinkInvited(link.id, link.kind, ticket.encode(), expires_at), 201)
-
-
-def _lifetime_s(text: str) -> float:
-    seconds = parse_duration_s("valid_for", text)
-    if not 0 < seconds <= _LONGEST_S:
-        raise ProblemError(problem(422, "request.invalid", "valid_for: must be above 0s and at most 30d"))
-    return seconds
 
 
 @router.post("", response_model=None, responses=ORDERED)

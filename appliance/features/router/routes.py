@@ -5,7 +5,6 @@ import json
 import secrets
 import time
 from contextlib import suppress
-from datetime import UTC, datetime
 from typing import Annotated
 
 from pydantic import Field
@@ -29,10 +28,10 @@ from appliance.frozen import frozen, replace
 from appliance.ha.model.pooled_clients import PooledClients
 from appliance.node.runtime.clock import boottime_s
 from appliance.status.current import CurrentStatus
+from appliance.words import utc_datetime
 from raft.errors import ReplicaError
 
 _ASK_LIMIT_S = 3.0
-_LONGEST_S = 36500 * 86400
 router = Router(prefix="/api/v1/routers", dependencies=[TOKEN])
 
 
@@ -87,7 +86,7 @@ async def _ask(dispatcher: Dispatcher, question: AskRouters) -> bytes:
 
 
 def _time(unix_s: float) -> str:
-    return datetime.fromtimestamp(unix_s, UTC).isoformat(timespec="seconds")
+    return utc_datetime(unix_s).isoformat(timespec="seconds")
 
 
 def _view(token: RouterToken, terms: RouterTokenTerms | None) -> RouterTokenView:
@@ -98,11 +97,7 @@ def _view(token: RouterToken, terms: RouterTokenTerms | None) -> RouterTokenView
 
 
 def _expiry_unix_s(valid_for: str) -> float | None:
-    if not valid_for:
-        return None
-    if not 0 < (seconds := parse_duration_s("valid_for", valid_for)) <= _LONGEST_S:
-        raise ProblemError(problem(422, "request.invalid", "valid_for: must be above 0s and at most 36500d"))
-    return time.time() + seconds
+    return time.time() + parse_duration_s("valid_for", valid_for) if valid_for else None
 
 
 @router.get("", response_model=Routers)

@@ -13,7 +13,7 @@ from appliance.ha.election.candidates import successor
 from appliance.ha.model.reports import ReportSeen
 from appliance.status import commits, durability
 from appliance.status.current import CurrentStatus
-from appliance.status.fault_tolerance import able_standbys, slow_voters, takes_over, votes
+from appliance.status.fault_tolerance import able_standbys, doubtful_voters, takes_over, votes
 from appliance.status.feature_views import Outcome, ZoneView
 
 _BLOCKS = "commits block, because synchronous_mode_strict is on and no standby would be left"
@@ -33,7 +33,7 @@ def _if_lost(present: CurrentStatus, inside: frozenset[str]) -> tuple[Outcome, s
         return "unknown", "a standby cluster has no writes to protect"
     if not (present.fresh and present.in_contact()) or state.primary not in present.heard():
         return "unknown", "unknown without a quorum and a primary"
-    up, voters = votes(present, without=inside | slow_voters(present))
+    up, voters = votes(present, without=inside | doubtful_voters(present))
     if 2 * up <= voters and commits.continue_without_quorum(present, inside):
         return "no_quorum", f"the primary continues, but only {up} of {voters} Raft voters would be left"
     if 2 * up <= voters:

@@ -145,6 +145,13 @@ def restart_checks(
     return tuple(checks)
 
 
+def usable_hint(state: ClusterState, reports: Mapping[str, ReportSeen], hint: str) -> str:
+    """Leave --rolling out of a restart that would be refused with it."""
+    if " --rolling`" in hint and state.primary and switchover_refusals(state, reports):
+        return hint.replace(" --rolling`", "`, which interrupts writes because no switchover is possible")
+    return hint
+
+
 def switchover_refusals(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tuple[Check, ...]:
     """Refuse a rolling restart whose switchover cannot work. Lag is left to the operation, which waits for it."""
     others = (m for m in state.members.values() if m.name != state.primary and m.role is not NodeRole.WITNESS)

@@ -52,7 +52,7 @@ class Activity:
     busy: bool = False
     """one of its processes runs or waits for a disk"""
     awaits_wal: bool = False
-    """since its last progress, the startup process may have waited for more WAL"""
+    """the startup process may have waited for more WAL within STALL_LIMIT_S, and has not advanced since"""
     lacks_standby: bool = False
     """a shutdown waits for commits (R5b) and has no walsender; it accepts neither connections nor a reload"""
     clients: tuple[Session, ...] = ()

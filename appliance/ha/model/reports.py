@@ -253,7 +253,7 @@ class Report:
     """the generation in the sender's cluster state, to which all of its positions refer (R22)"""
     upgrade: Ordinary[UpgradeSeen | None] = None
     peers: Ordinary[frozenset[str]] = frozenset()
-    """in a cluster with zones: the Raft peers that it is connected to"""
+    """the Raft peers that it is connected to; before 0.7.0, only in a cluster with zones"""
     lost: Ordinary[LostSeen | None] = None
     source: Ordinary[SourceReport | None] = None
     """of a standby leader"""

@@ -15,8 +15,8 @@ from appliance.ha.slots.physical import owners
 from appliance.node.agent.action_context import ActionContext, Handlers
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.datadir.directory import inspect
+from appliance.postgres.log.errors import plain
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.log_errors import plain
 
 
 def _create(action: CreateSlots, context: ActionContext) -> bool:

@@ -23,6 +23,7 @@ from appliance.features.registry import FEATURES
 from appliance.frozen import replace
 from appliance.ha.admission.idempotency import digest_of, with_request
 from appliance.ha.admission.members import never_announced
+from appliance.ha.admission.restart import usable_hint
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import Prospect, after_replay, prospect
 from appliance.ha.leader.operations import spec_of
@@ -36,6 +37,7 @@ from appliance.node.runtime.clock import wall_s, wall_time
 from appliance.node.runtime.cluster_access import ClusterAccess
 from appliance.node.runtime.rpc import Examine, Examined, MessageError, decode, encode
 from appliance.node.runtime.working_members import working_members
+from appliance.postgres.config.preload import RESTART
 from appliance.status.explain import seconds_between
 from appliance.status.repeats import REPEATED, Repeats, mismatch
 from appliance.status.snapshot import OperatorAnswer, OperatorRequest
@@ -202,7 +204,8 @@ class RequestHandler:
         names = [name for name in names if present.upgrade is None or name != present.upgrade.kept]
         reachable = [name for name in names if name in reports and reports[name].age_s <= FRESH_S]
         asked = {name: self._replica.request(name, question, EXAMINE_LIMIT_S) for name in reachable}
-        found = tuple(_examination(name, asked[name]) for name in sorted(asked))
+        restart = usable_hint(present, reports, RESTART)
+        found = tuple(_examination(name, asked[name], restart) for name in sorted(asked))
         untested = Check(
             "config.unexamined", "", False, "no member can test the settings: start a data node, or end its maintenance"
         )
@@ -341,7 +344,7 @@ def _tried(request: requests.Request, context: RequestContext) -> tuple[Check, .
     return (Check(code, "", False, message),) if code else ()
 
 
-def _examination(name: str, asked: Future[bytes]) -> Check:
+def _examination(name: str, asked: Future[bytes], restart: str) -> Check:
     """Convert a member's test result to a check. A missing result fails the check."""
     try:
         result = decode(asked.result())
@@ -353,7 +356,7 @@ def _examination(name: str, asked: Future[bytes]) -> Check:
         return _unexamined(name, result.untried)
     if result.problems:
         return Check("config.parameters", name, False, "; ".join(result.problems))
-    waits = f"; run `appliance restart --pending` to apply {', '.join(result.restart)}" if result.restart else ""
+    waits = f"; to apply {', '.join(result.restart)}, run {restart}" if result.restart else ""
     return Check("config.parameters", name, True, f"PostgreSQL {result.version} accepts the settings{waits}")
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from pathlib import PurePosixPath
 
 PARAMETER = "shared_preload_libraries"
-RESTART = "`appliance restart --pending`"
+RESTART = "`appliance restart --pending --rolling`"
 _OWN_NAME = (
     "citus", "pg_cron", "pg_qualstats", "pg_squeeze", "pg_stat_kcache", "pg_stat_monitor", "pg_stat_statements",
     "pg_wait_sampling", "pg_net", "pg_tle", "pg_show_plans", "pg_store_plans", "pg_duckdb", "pg_tde", "pgaudit",

@@ -6,10 +6,11 @@ from appliance.cluster.config import read_policy
 from appliance.cluster.records import Config
 from appliance.cluster.state import FORMAT
 from appliance.frozen import replace
-from appliance.ha.model.observation import Durability
-from appliance.ha.model.reports import Backlog, Lag, ReportSeen
+from appliance.ha.model.observation import Alert, Durability
+from appliance.ha.model.reports import Backlog, CertificateSeen, Lag, ReportSeen
 from appliance.status import durability, fault_tolerance
 from appliance.status.current import CurrentStatus
+from appliance.status.following import following_findings
 from tests.unit.api.building import published, report, state
 from tests.unit.cluster.building import sync
 
@@ -64,3 +65,39 @@ def test_a_standby_whose_replay_stands_still_could_not_confirm_the_next_primarys
     agreed = replace(shown.state, format=FORMAT, config=Config(2, document))
     again = replace(shown.published, state=agreed, policy=read_policy(document))
     assert fault_tolerance.can_lose(CurrentStatus(again, 0.0)) == spare
+
+
+TRUSTING = CertificateSeen("", issuer="new", trusts=("old", "new"))
+CONNECTED = {"pg2": {"peers": frozenset({"pg1", "pg3"})}, "pg3": {"peers": frozenset({"pg1", "pg2"})}}
+
+
+@pytest.mark.parametrize(
+    ("standbys", "named"),
+    [
+        (CONNECTED, None),
+        ({"pg2": {"peers": frozenset({"pg1"})}}, None),  # pg3 has an earlier release, or has just connected
+        ({name: {"peers": frozenset({"pg1"})} for name in CONNECTED}, "pg2 and pg3 are not connected"),
+        ({"pg2": {"certificate": TRUSTING}, "pg3": {"certificate": replace(TRUSTING, issuer="intermediate")}}, None),
+        (
+            {
+                "pg2": {"certificate": TRUSTING},
+                "pg3": {"certificate": replace(TRUSTING, issuer="old", trusts=("old",))},
+            },
+            "pg3 does not trust the CA of pg2",
+        ),
+        ({"pg3": {"certificate": replace(TRUSTING, usable=False)}}, ""),
+        ({"pg3": {"alerts": (Alert("member.foreign_passwords", "", ""),)}}, ""),
+        ({"pg3": {"alerts": (Alert("config.read_only", "", ""),)}}, ""),
+    ],
+)
+def test_a_member_that_could_not_follow_is_named_and_not_counted(standbys, named):
+    found = present(**standbys)
+    assert fault_tolerance.can_lose(found) == (named is None)
+    assert [each.message.partition(",")[0] for each in following_findings(found)] == ([named] if named else [])
+
+
+def test_a_standby_with_earlier_passwords_is_named_and_not_counted():
+    rotated = {"passwords_at": "2027-01-01T00:00:00Z"}
+    shown = present(pg2=rotated).published
+    found = CurrentStatus(replace(shown, report=replace(shown.report, **rotated)), 0.0)
+    assert ([each.member for each in following_findings(found)], fault_tolerance.can_lose(found)) == (["pg3"], 0)

@@ -118,6 +118,7 @@ class Patroni(Plain):
         context = ssl.create_default_context(
             cafile=control.get("cacert") or section(self._local, "restapi").get("cafile")
         )
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # Python 3.13 sets it, and Patroni may run on an older one
         if is_true(control.get("insecure")):
             context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
         if control.get("certfile"):

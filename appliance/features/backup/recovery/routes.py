@@ -7,13 +7,13 @@ from contextlib import suppress
 from typing import Annotated, Any
 
 from fastapi import Query
-from pydantic import AfterValidator, AwareDatetime, Field
+from pydantic import AfterValidator, Field
 from starlette.responses import JSONResponse, StreamingResponse
 
 from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import TOKEN, AtDesk, SeesSecrets, Submitted, parse_duration_s
 from appliance.api.v1.router import Router
-from appliance.api.v1.schemas import AllowDamage, Body, Name, TargetBody, Text
+from appliance.api.v1.schemas import AllowDamage, Body, Moment, Name, TargetBody, Text
 from appliance.api.v1.submission import BEGUN, RECORDED, begin_operation, record
 from appliance.cluster.backup.values import Selection
 from appliance.cluster.records import Right
@@ -46,8 +46,8 @@ _Member = Annotated[Name, Field(description="The member that does the work. Empt
 
 
 class FindBody(RepositoryBody):
-    since: Annotated[AwareDatetime | None, Field(description="Null means one hour ago.")] = None
-    until: Annotated[AwareDatetime | None, Field(description="Null means the end of the archive.")] = None
+    since: Annotated[Moment | None, Field(description="Null means one hour ago.")] = None
+    until: Annotated[Moment | None, Field(description="Null means the end of the archive.")] = None
     min_rows: Annotated[int, Field(strict=True, ge=1, description="The least rows of an update or delete.")] = 1000
     member: _Member = ""
 
@@ -95,8 +95,7 @@ async def find(asked: Submitted, body: FindBody = FindBody()) -> JSONResponse:
 @router.post("/backups/open", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
 async def open_copy(asked: Submitted, body: OpenBody) -> JSONResponse:
     """Open a read-only copy beside a member. `GET /api/v1/backups` then lists it in `artifacts`."""
-    if not 0 < (keep_s := parse_duration_s("keep", body.keep)) <= _LONGEST_KEEP_S:
-        raise ProblemError(problem(422, "request.invalid", "keep: must be more than 0, and at most 365d"))
+    keep_s = parse_duration_s("keep", body.keep, _LONGEST_KEEP_S)
     selection = Selection(body.database or "", keep_s=keep_s, allow_damage=body.allow_damage)
     request = OpenRequest(selection, body.target.value(), body.second, body.member)
     return await begin_operation(asked, request, body.reason)

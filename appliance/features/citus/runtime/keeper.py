@@ -183,4 +183,4 @@ def _discard_moves(session: Session) -> None:
 
 def _expect_loaded(session: Session) -> None:
     if session.column("SHOW shared_preload_libraries")[0].partition(",")[0] != "citus":
-        raise PostgresError("PostgreSQL has not loaded Citus; run `appliance restart --pending`")
+        raise PostgresError("PostgreSQL has not loaded Citus; run `appliance restart --pending --rolling`")

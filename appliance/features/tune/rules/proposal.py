@@ -156,7 +156,7 @@ def _far_off(values: Mapping[str, Value], surveys: Mapping[str, Survey], connect
             or (name in _TOO_LOW and 4 * setting.amount <= int(values[name].amount))
         ]
         if wrong:
-            remedy = "see `appliance config tune --dry-run`; some values then need `appliance restart --pending`"
+            remedy = "see `appliance config tune --dry-run`; some values then need a restart"
             yield TuningAdvice(member, "tune.far_off", f"settings do not fit the host: {', '.join(wrong)}", remedy)
 
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from appliance.ha.agent.stop import BLOCKED_S
-from appliance.ha.model.activity import Activity, Session, Work
+from appliance.ha.model.activity import STALL_LIMIT_S, Activity, Session, Work
 from appliance.ha.model.observation import InstanceSeen, Observation
 from appliance.node.instance.watches.shutdown_senders import ShutdownSenders
 from appliance.postgres.util.process_io import ProcessIo, children, descendants, process_io, title
@@ -35,7 +35,8 @@ class _Run:
     done_bytes: int = 0
     stalled_s: float = 0.0
     observed: bool = False
-    awaits_wal: bool = False
+    waited_at_s: float | None = None
+    """`stalled_s` when the startup process was last seen to wait for WAL"""
     lacks_standby: bool = False
     lsn: int | None = None
     processes: dict[int, ProcessIo] = field(default_factory=dict)
@@ -110,7 +111,10 @@ class ActivityWatch:
             advanced = _sample(run, titles) | (work is Work.RECOVERY and self._recovers(run, titles, segment_bytes))
             run.stalled_s = 0.0 if advanced else run.stalled_s + elapsed_s
             _follow_clients(run, before, elapsed_s)
-            run.awaits_wal = not advanced and (run.awaits_wal or _awaits_wal(run, titles))
+            if advanced:
+                run.waited_at_s = None
+            elif _awaits_wal(run, titles):
+                run.waited_at_s = run.stalled_s
             run.sampled_s, run.observed = now_s, run.observed or bool(titles)
         if work in {Work.RECOVERY, Work.REPLAY} and not run.observed:
             return None
@@ -122,7 +126,7 @@ class ActivityWatch:
             done_bytes=run.done_bytes,
             total_bytes=run.total_bytes,
             busy=busy,
-            awaits_wal=run.awaits_wal,
+            awaits_wal=run.waited_at_s is not None and run.stalled_s - run.waited_at_s <= STALL_LIMIT_S,
             lacks_standby=run.lacks_standby,
             clients=run.clients,
             clients_stalled_s=run.clients_stalled_s,

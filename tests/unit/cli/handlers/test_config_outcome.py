@@ -55,9 +55,9 @@ def test_secrets_are_hidden_but_their_change_is_listed():
 @pytest.mark.parametrize(
     ("configured", "running", "after_restart", "words"),
     [
-        ("", "", {}, "shared_preload_libraries=pg_cron`, then `appliance restart --pending`"),
+        ("", "", {}, "shared_preload_libraries=pg_cron`, then `appliance restart --pending --rolling`"),
         ("", "auto_explain", {}, "=auto_explain,pg_cron`"),
-        ("pg_cron", "", {"n1": "pg_cron"}, "; run `appliance restart --pending`"),
+        ("pg_cron", "", {"n1": "pg_cron"}, "; run `appliance restart --pending --rolling`"),
         ("pg_cron", "", {}, "that node.yml or ALTER SYSTEM sets on n1"),
         ("", '"$libdir/pg_cron.so", x', {}, None),
     ],

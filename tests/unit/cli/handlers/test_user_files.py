@@ -227,11 +227,16 @@ def test_a_time_is_read_in_its_usual_forms(text):
     assert datetime.fromisoformat(moment("--at", text)) == datetime(2027, 1, 31, 2, tzinfo=UTC)
 
 
-@pytest.mark.parametrize("text", ["2027-01-31", "2027-01-31 02:00:30", "+99999999999d"])
+@pytest.mark.parametrize("text", ["2027-01-31", "2027-01-31 02:00:30"])
 def test_the_hint_for_a_time_is_accepted(text):
     with pytest.raises(CommandError) as refused:
         moment("--at", text)
     assert moment("--at", str(refused.value).partition("for example ")[2].split()[0].rstrip(",")).startswith("2027-01")
+
+
+def test_a_time_that_is_too_far_ahead_names_the_limit():
+    with pytest.raises(CommandError, match="at most 100y"):
+        moment("--at", "+99999999999d")
 
 
 def test_edit_config_uses_both_its_file_and_its_options(appliance, node, config, file):

@@ -440,7 +440,7 @@ def test_what_postgresql_is_set_to_is_tried_by_every_member_that_is_there():
     assert [(peer, asked) for peer, asked, _ in consensus.asked] == [("pg1", question), ("pg3", question)]
     said = [check.detail for check in answer.checks if check.code == "config.parameters"]
     assert said[0] == "PostgreSQL 15.18 accepts the settings"
-    assert "run `appliance restart --pending` to apply shared_buffers" in said[1]
+    assert "to apply shared_buffers, run `appliance restart --pending --rolling`" in said[1]
     config = consensus.state.config
     assert (config.version, config.requester, config.reason) == (2, "anna", "tuning")
     assert consensus.state.configs == (state().config,)
