@@ -235,7 +235,7 @@ def moment(option: str, text: str) -> str | None:
 def time_of(option: str, text: str, *, sign: str) -> datetime:
     """Parse a time with a zone, or a duration from now, and print the result. `sign` is + for the future, or -."""
     from appliance.input import InputError
-    from appliance.input.times import read_time
+    from appliance.input.times import TIME_RANGE, is_possible, read_time
 
     now, written = datetime.now(UTC), " ".join(text.split())
     pattern = r"(?:now ?)?\+(.+)|in (.+)|(.+) from now" if sign == "+" else r"(?:now ?)?-(.+)|(.+) ago"
@@ -246,6 +246,8 @@ def time_of(option: str, text: str, *, sign: str) -> datetime:
         found = found or read_time(written, now, future=sign == "+")
     except InputError as error:
         raise CommandError(Code.USAGE, f"{option}: {text!r} {error}") from None
+    if found > now and not is_possible(found):
+        raise CommandError(Code.USAGE, f"{option}: {text!r} is too late; {TIME_RANGE}")
     with suppress(OverflowError):  # the node refuses such a year
         shown = found.astimezone(UTC).replace(tzinfo=None).isoformat(" ", "seconds" if relative else "auto")
         say(sys.stderr, f"{option}: understood as {shown} UTC")

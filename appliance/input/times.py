@@ -12,6 +12,7 @@ from zoneinfo import ZoneInfo, available_timezones
 from appliance.input.limits import InputError
 
 _LONGEST = 100
+EARLIEST = datetime(1971, 1, 1, tzinfo=UTC)
 TIME_RANGE = "a time must be after 1970, and at most 100 years from now"
 _CLOCK = re.compile(
     r"(?:^| |(?<=\d)T)(?:AT )?(?P<hour>\d\d?)(?::(?P<minute>\d\d)(?::(?P<second>\d\d(?:[.,]\d+)?))?|(?= ?[AP]M\b))"
@@ -28,7 +29,7 @@ _DATES = ("%Y-%m-%d", "%Y/%m/%d", "%d.%m.%Y", "%d/%m/%Y", "%m/%d/%Y", "%d-%b-%Y"
 
 
 def is_possible(moment: datetime) -> bool:
-    return datetime(1971, 1, 1, tzinfo=UTC) <= moment <= datetime.now(UTC) + timedelta(days=36500)
+    return EARLIEST <= moment <= datetime.now(UTC) + timedelta(days=36500)
 
 
 def read_time(text: str, now: datetime, *, future: bool) -> datetime:

@@ -81,14 +81,14 @@ def expect_working(node, after):
 def test_each_option(node):
     number = 0
     for path, option in options():
-        for value in () if path in NEVER_END else (*DURATIONS, "+36500d", *TIMES[2:4]):
+        for value in () if path in NEVER_END else (*DURATIONS, "+36500d", *TIMES[2:5]):
             number += 1
             words = COMMANDS[path].format(directory=node.directory, number=number).split()
             done = node.command(*words, f"{option}={value}")
             said = done.stdout + done.stderr
             assert "Traceback" not in said, done
             assert "No such option" not in said, done
-            assert done.returncode in {0, 2, 4} or path in {"backup find", "operations wait", "certs issue"}, done
+            assert "see the node's log for details" not in said, done
         expect_working(node, (path, option))
         node.command("resume", "--yes")
 

@@ -96,8 +96,8 @@ class Position:
     checksums: bool
     full_page_writes: bool
     in_recovery: bool
-    suspects: tuple[tuple[str, int], ...] = ()
-    """the path and block of pages that PostgreSQL's log has named"""
+    suspects: Blocks = field(default_factory=dict, hash=False)
+    """the pages that PostgreSQL's log has named"""
 
 
 @frozen

@@ -13,6 +13,8 @@ from appliance.ha.model.damage import NOTICED
 from appliance.status.snapshot import NodeSnapshot
 
 _DAY_S = 86400
+_FIRST_PAUSE_S = 20.0
+_PAUSE_PER_SECOND_READ = 5
 
 
 def due(shown: NodeSnapshot) -> BeginPageCheck | None:
@@ -41,7 +43,9 @@ def _occasions(shown: NodeSnapshot) -> Iterator[tuple[OperationKind, tuple[str, 
         if name not in damaged and ready and logged:
             yield OperationKind.VERIFY, (name,), f"{NOTICED} on {name}", day
         elif name not in damaged and ready and can_compare and report.health and report.health.suspects_damage:
-            yield OperationKind.VERIFY, (name,), f"PostgreSQL's log reports damage on {name}", day
+            reason = f"PostgreSQL's log reports damage on {name}"
+            if occasion := _next_for_a_suspicion(shown, reason):
+                yield OperationKind.VERIFY, (name,), reason, occasion
         for source in report.notes.damaged_sources if report.notes.copy_failure is Failure.DAMAGED_PAGES else ():
             yield OperationKind.VERIFY, (), f"a base backup from {source} had damaged pages", shown.wall_time // _DAY_S
     for each in [each for each in state.backups.damage if each.kind == "pages" and not damaged][-1:]:
@@ -53,3 +57,14 @@ def _occasions(shown: NodeSnapshot) -> Iterator[tuple[OperationKind, tuple[str, 
         yield OperationKind.REPAIR, chosen, "integrity.repair is auto", last_s
     if due_s := scheduled_s(shown):
         yield OperationKind.VERIFY, (), "scheduled", due_s
+
+
+def _next_for_a_suspicion(shown: NodeSnapshot, reason: str) -> str:
+    """Any role can cause one, so each further verify on a day waits longer. Return nothing while it has to wait."""
+    integrity, day = shown.state.integrity, f"{shown.wall_time // _DAY_S:.0f}"
+    count = sum(key.startswith(f"{reason} {day} ") for key in integrity.occasions)
+    if count and (last := integrity.last_verify) is not None:
+        pause_s = max(_FIRST_PAUSE_S * 4 ** (count - 1), _PAUSE_PER_SECOND_READ * last.seconds)
+        if shown.wall_time - last.ended_s < pause_s:
+            return ""
+    return f"{day} {count}"

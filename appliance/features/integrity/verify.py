@@ -36,7 +36,8 @@ class Result:
 def verify(session: Session) -> Result:
     scope = session.state.integrity.scope
     named, first = scope.members or data_members(session.state), barrier(session)
-    logged = sorted({place for position in first.positions.values() for place in position.suspects})
+    named_pages = (each for position in first.positions.values() for each in position.suspects.items())
+    logged = sorted({(path, block) for path, blocks in named_pages for block in blocks})
     if logged or session.state.integrity.damaged:  # the scan may take hours, and these decide who is unfit meanwhile
         first = confirm(session, logged, first)[1]
     read, last = scan(session, named, first)

@@ -43,9 +43,10 @@ def forget_pages(state_dir: Path) -> None:
     (state_dir / "damage").unlink(missing_ok=True)
 
 
-def suspect_pages(state_dir: Path) -> tuple[tuple[str, int], ...]:
-    """Return the path and block of each page that `verify` should compare first."""
-    return tuple(sorted((case.suspect.path, case.suspect.block) for case in _stored(state_dir) if case.suspect.path))
+def suspect_pages(state_dir: Path) -> dict[str, tuple[int, ...]]:
+    """Return the blocks that `verify` should compare first, by path."""
+    pages = [case.suspect for case in _stored(state_dir) if case.suspect.path]
+    return {path: tuple(page.block for page in pages if page.path == path) for path in {page.path for page in pages}}
 
 
 def _stored(state_dir: Path) -> tuple[_Case, ...]:

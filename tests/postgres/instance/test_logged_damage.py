@@ -129,7 +129,7 @@ def test_a_zeroed_page_of_an_index_is_left_to_the_comparison(copies):
     member.start()
     fail(checks, "INSERT INTO public.t VALUES (2)")
     assert (checks.after(), checks.result.health.suspects_damage) == ({}, True)
-    assert suspect_pages(member.root) == ((path, 1),)
+    assert suspect_pages(member.root) == {path: (1,)}
 
 
 @pytest.mark.parametrize(("is_real", "expected"), [(False, set()), (True, {"data.damaged"})])

@@ -29,13 +29,14 @@ from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Table, emit
 from appliance.cli.term.progress import waiting
+from appliance.input.times import EARLIEST
 from appliance.words import utc
 
 _BACKUPS = "/api/v1/backups"
 
 
 def ago(seconds: float) -> str:
-    return (datetime.now(UTC) - timedelta(seconds=seconds)).isoformat()
+    return max(EARLIEST, datetime.now(UTC) - timedelta(seconds=seconds)).isoformat()
 
 
 def find(body: Document, manner: RunOptions) -> int:
