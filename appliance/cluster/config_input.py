@@ -37,6 +37,8 @@ _SECTIONS = frozenset({*SECTIONS, "postgresql.recovery_conf", *_PARAMETERS})
 _SLOT_KEYS = ("type", "database", "plugin", "two_phase", "cluster_type")
 _HOLD_BACK = "manage_synchronized_standby_slots"
 _GROUPED_DIGITS = re.compile(r"[0-9]{1,3}(_[0-9]{3})+")
+_LONGEST_TTL = (86400, "1d")
+"""A lease keeps its ttl, so an election may have to wait that long, whatever is set later."""
 _SEGMENT_MB = 16
 """PostgreSQL's default, which Patroni also assumes for wal_keep_segments."""
 
@@ -264,10 +266,11 @@ def ambiguities(document: Document) -> Iterator[str]:
 
 def _too_long(settings: Document) -> Iterator[str]:
     for key in sorted(settings.keys() & KNOWN_KEYS):
+        limit_s, limit = _LONGEST_TTL if key == "ttl" else (LONGEST_S, "100y")
         if field_of(key).endswith(("_s", "_days")):
             with suppress(ConfigError):  # `read_policy` reports it, or the value is `off`
-                if duration_s(key, settings[key]) > LONGEST_S:
-                    yield f"{key}: {settings[key]!r} is too long; use at most 100y"
+                if duration_s(key, settings[key]) > limit_s:
+                    yield f"{key}: {settings[key]!r} is too long; use at most {limit}"
 
 
 def _in_unnamed_section(settings: Document) -> Iterator[str]:

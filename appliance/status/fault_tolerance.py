@@ -15,7 +15,7 @@ from appliance.ha.model.slow_disk import has_slow_journal, why_slow
 from appliance.ha.model.storage import is_able
 from appliance.status import durability
 from appliance.status.current import CurrentStatus
-from appliance.status.following import unreliable
+from appliance.status.following import unreliable, useless_winners
 
 _DRY_RUNS = 100
 """The limit for each number of lost nodes. A tolerance that would need more dry runs is not claimed."""
@@ -75,6 +75,8 @@ def takes_over(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> bool:
     state, policy = present.state, present.policy
     if state.last_known is not None:  # R10 measures the lag against the primary's last report
         state = replace(state, last_known=replace(state.last_known, lsn=present.primary_lsn))
+    if useless_winners(present) & left.keys():  # the one with the most WAL wins, which can be any of them
+        return False
     winner = successor(state, left, policy)
     if winner is None or excluded(state, winner) is not None:
         return False

@@ -7,13 +7,13 @@ reach each other.
 from collections.abc import Iterator
 from itertools import combinations
 
+from appliance.cluster.elections import excluded
 from appliance.cluster.values import NodeRole
 from appliance.ha.model.reports import Report
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 
 _CODE = "member.cannot_follow"
-_READ_ONLY = "config.read_only"
 
 
 def following_findings(present: CurrentStatus) -> Iterator[Finding]:
@@ -41,14 +41,23 @@ def unreliable(present: CurrentStatus) -> frozenset[str]:
     reports = {name: seen.report for name, seen in present.heard().items()}
     named = {finding.member for finding in following_findings(present)}
     is_served = any(report.server_certificate and report.server_certificate.expires_at for report in reports.values())
-    leader = reports.get(present.state.leader or "")
     for name, report in reports.items():
         is_rejected = report.certificate is not None and not report.certificate.usable
         lacks_server_ca = is_served and report.server_certificate is None and _has_data(present, report)
-        refuses_writes = _has_alert(report, _READ_ONLY) and not (leader and _has_alert(leader, _READ_ONLY))
-        if is_rejected or lacks_server_ca or refuses_writes or _has_alert(report, "member.foreign_passwords"):
+        if is_rejected or lacks_server_ca or _has_alert(report, "member.foreign_passwords"):
             named.add(name)
     return frozenset(named)
+
+
+def useless_winners(present: CurrentStatus) -> frozenset[str]:
+    """Return the members that an election does not avoid, although clients could not write on them."""
+    reports = {name: seen.report for name, seen in present.heard().items()}
+    alerts = [alert for report in reports.values() for alert in report.alerts]
+    closed = {alert.subject for alert in alerts if alert.code == "member.port_closed"}
+    read_only = {name for name, report in reports.items() if _has_alert(report, "config.read_only")}
+    if present.state.leader in read_only:  # then it is intended
+        read_only = set()
+    return frozenset(name for name in (closed | read_only) & reports.keys() if excluded(present.state, name) is None)
 
 
 def _has_data(present: CurrentStatus, report: Report) -> bool:

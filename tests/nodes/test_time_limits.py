@@ -113,7 +113,8 @@ def test_each_request_field(node):
 def test_each_setting(node, key):
     for value in DURATIONS:
         done = node.command("config", "set", f"{key}={value}", "--yes")
-        assert done.returncode in ({2, 4} if value in DURATIONS[1:3] else {0, 2, 4}), done
+        is_impossible = value in DURATIONS[1:3] or key == "ttl"  # the guard would refuse such a lease
+        assert done.returncode in ({2, 4} if is_impossible else {0, 2, 4}), done
         if done.returncode == 0:
             expect_working(node, (key, value))
             assert node.command("config", "set", f"{key}=null", "--yes").returncode == 0

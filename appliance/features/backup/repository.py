@@ -11,7 +11,6 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import field
-from itertools import takewhile
 from pathlib import Path
 from typing import Any
 
@@ -215,11 +214,6 @@ class Repository:
             for mark in (FOREIGN_MARK, TABLESPACE_MARK)
         )
         return StoredSegments(sizes | dict.fromkeys(foreign, 0), foreign, with_tablespace)
-
-    def tablespaces(self, label: str) -> set[str]:
-        """Return the OIDs of a backup's tablespaces. They come early in its manifest."""
-        head = takewhile(lambda entry: not entry[0].startswith("target:"), self.manifest(label))
-        return {name.split("/")[1] for _, name, _ in head if name.startswith("pg_tblspc/")}
 
     def stored_sizes(self, label: str) -> dict[str, int]:
         return self._sizes(f"backup/{self.stanza}/{label}")

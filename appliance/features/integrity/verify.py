@@ -62,7 +62,7 @@ def verify(session: Session) -> Result:
     if any(each.more for each in session.state.integrity.members.values()):
         gaps.append("there is too much damage to check all pages, so verify again after a repair")
     if not gaps:
-        session.try_each(last.current & set(named) - set(damaged), ForgetDamage(), 0)
+        session.try_each(read.keys() & set(named) - set(damaged), ForgetDamage(), 0)
     corruption = _amcheck(session, named, last, gaps, notes) if scope.amcheck else None
     faults = [
         damage_in_words(session.state, damaged),

@@ -184,7 +184,7 @@ def _why_overdue(state: ClusterState, seen: Observation) -> str:
     if limit is None or seen.drained_s + (seen.stopping_s or 0.0) <= limit.seconds:
         return ""
     if state.synchronous:
-        can_take_over = bool(seen.successors)
+        can_take_over = _has_lossless_successor(state, seen)
     else:  # the election may have to wait for the lease to expire, so a kill would not keep --max-stop
         can_take_over = limit.is_failover and _successor_keeps_up(state, seen)
     return f"its shutdown took longer than {limit.source} allows" if can_take_over else ""

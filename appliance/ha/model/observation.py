@@ -123,7 +123,7 @@ class Alert:
     terminate: tuple[int, int] | None = None
     """the process ID and the transaction's start, only if the hint advises terminating that session"""
     subject: str = ""
-    """the name of its object, if the next primary needs it to continue the finding"""
+    """the name of its object, if `status` or the next primary needs it"""
 
 
 @frozen

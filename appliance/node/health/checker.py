@@ -1,7 +1,7 @@
 """Run the health checks in turn, at a cost that does not depend on the number of databases."""
 
 import re
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
@@ -68,6 +68,15 @@ def interrupts_wait(entry: Entry) -> bool:
     """Recognize the warning about a commit that has stopped waiting for a standby."""
     is_raised = entry.part("CONTEXT").partition("\n")[0].endswith(" at RAISE")
     return entry.level == "WARNING" and not is_raised and _INTERRUPTED.match(entry.message) is not None
+
+
+def _some_of_each(faults: list[Fault]) -> list[Fault]:
+    """Limit the number of faults, so that many of one kind hide none of another."""
+    counts, ranks = Counter[str](), dict[str, int]()
+    for fault in faults:
+        ranks[fault.subject] = counts[fault.code]
+        counts[fault.code] += 1
+    return sorted(faults, key=lambda fault: ranks[fault.subject])[:_FAULTS_REPORTED]
 
 
 class Checker:
@@ -203,7 +212,7 @@ class Checker:
         self._since_s = {subject: self._since_s.get(subject, now_s) for subject in found}
         ages_s = {subject: now_s - since_s for subject, since_s in self._since_s.items()}
         confirmed = {fault.subject for fault in certain} | {s for s, age_s in ages_s.items() if age_s >= _CONFIRM_S}
-        reported = (found[subject] for subject in sorted(confirmed)[:_FAULTS_REPORTED])
+        reported = _some_of_each([found[subject] for subject in sorted(confirmed)])
         faults = tuple(replace(fault, message=hidden_message(fault.message)) for fault in reported)
         was_checked = self.result.pid == self._server.pid and self.result.health.checked
         xid_age, multixact_age = (facts[key][0] // 10**6 * 10**6 if facts else None for key in ("xid", "multixact"))

@@ -18,11 +18,13 @@ UNLOGGED_NAMED = 5
 _NEEDS = f"""
 WITH RECURSIVE
 here AS (SELECT oid, to_jsonb(d) AS d FROM pg_database AS d WHERE datname = current_database()),
+temporary AS (SELECT oid FROM pg_namespace WHERE nspname ~ '^pg_(toast_)?temp_'),
 sorted AS (
   SELECT id, count(*) AS count, (array_agg(relation ORDER BY relation))[:5]::regclass[] AS first FROM (
     SELECT indexrelid, unnest(indcollation) FROM pg_index WHERE indexrelid >= 16384
     UNION SELECT partrelid, unnest(partcollation) FROM pg_partitioned_table WHERE partstrat = 'r'
-  ) AS keys (relation, id) WHERE id <> 0 GROUP BY id
+  ) AS keys (relation, id)
+  WHERE id <> 0 AND (SELECT relpersistence <> 't' FROM pg_class WHERE oid = relation) GROUP BY id
 ), unlogged (path, segment, size) AS (  -- pg_relation_size() would wait for locks
   SELECT pg_relation_filepath(oid), 1, (pg_stat_file(pg_relation_filepath(oid), true)).size FROM pg_class
     WHERE oid >= 16384 AND relpersistence = 'u' AND NOT (SELECT pg_is_in_recovery())
@@ -41,20 +43,24 @@ SELECT json_build_object(
     SELECT json_build_object('name', format('%s.%I', collnamespace::regnamespace, collname), 'count', count,
       'first', first, 'row', CASE collprovider WHEN 'd' THEN (SELECT d FROM here) ELSE to_jsonb(c) END)
     FROM pg_collation AS c LEFT JOIN sorted ON id = c.oid
-    WHERE c.oid = ANY (ARRAY(
+    WHERE collnamespace NOT IN (TABLE temporary) AND c.oid = ANY (ARRAY(
       SELECT 100::oid UNION SELECT id FROM sorted
       UNION SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass AND objid >= 16384
+        AND CASE classid WHEN 'pg_class'::regclass THEN (SELECT relpersistence <> 't' FROM pg_class WHERE oid = objid)
+          ELSE (pg_identify_object(classid, objid, 0)).identity !~ '(^| )pg_temp(_[0-9]+)?[.]' END
     )) ORDER BY c.oid),
   'libraries', (SELECT json_object_agg(probin, symbols) FROM (
     SELECT probin, array_agg(prosrc) AS symbols FROM pg_proc WHERE oid >= 16384 AND prolang = 13 GROUP BY 1
     UNION ALL SELECT '$libdir/plpgsql', '{{}}' FROM pg_language WHERE lanname = 'plpgsql') AS c_functions),
   'dictionaries', ARRAY(
     SELECT json_build_array(tmplname, dictinitoption) FROM pg_ts_dict AS d JOIN pg_ts_template AS t
-      ON t.oid = dicttemplate AND (t.oid < 16384 OR tmplname = 'unaccent') WHERE d.oid >= 16384),
+      ON t.oid = dicttemplate AND (t.oid < 16384 OR tmplname = 'unaccent')
+    WHERE d.oid >= 16384 AND dictnamespace NOT IN (TABLE temporary)),
   'extensions', CASE WHEN EXISTS (SELECT FROM pg_extension WHERE oid >= 16384) THEN ARRAY(
     SELECT json_build_array(name, installed_version, default_version) FROM pg_available_extensions
     WHERE installed_version <> default_version) ELSE '{{}}' END)
 """  # noqa: S608
+"""Temporary objects do not count: any role can create them, and they end with a failover."""
 _SAMPLE = """
 WITH letters AS (
   SELECT n, chr(n) AS c FROM (
@@ -73,6 +79,7 @@ SELECT json_build_array({version}, left(encode(sha256(convert_to(
 """
 """Members store and compare the digest, so the sample must never change."""
 _KNOWS_VERSION = "SELECT count(*) FROM pg_available_extension_versions WHERE name = $1 AND version = $2"
+_OPTION = re.compile(r"(\w+)\"? *= *E?'((?:[^']|'')*)'")
 _SUFFIXES = {"dictfile": "dict", "afffile": "affix", "stopwords": "stop", "synonyms": "syn", "rules": "rules"}
 
 
@@ -138,7 +145,7 @@ def examine(logins: Logins, name: str) -> Database:
     files = frozenset(
         f"{value}.{'ths' if template == 'thesaurus' else _SUFFIXES[option.lower()]}"
         for template, options in needs["dictionaries"]
-        for option, value in re.findall(r"(\w+)\"? *= *'?(\w+)", options or "")
+        for option, value in _OPTION.findall(options or "")
         if option.lower() in _SUFFIXES
     )
     filled = tuple(f"{needs['quoted']}.{table}" for table in needs["filled"])

@@ -13,6 +13,7 @@ from appliance.postgres.util.process_io import children, descendants, parent, ti
 
 SPOOL = Path("base/pgsql_tmp/pgsql_tmp_archive")
 """In the data directory. PostgreSQL removes it at every start, and no backup or rewind copies it."""
+_SKIPPED = SPOOL / "skipped"
 PUSH_SCRIPT_FILE = "archive-push.sh"
 PUSH_SCRIPT = f"""\
 # Written by pg-appliance. Arguments: a WAL file, then pgBackRest's command. A backlog is pushed in parallel.
@@ -21,6 +22,8 @@ shift
 backlog() {{
   [ -n "$(find "${{file%/*}}/archive_status" -name '{"?" * 24}*.ready' ! -name "${{file##*/}}.*" -print -quit)" ]
 }}
+# Another server's file has this name in the archive, and the node has recorded that as a gap.
+[ -e "{_SKIPPED}/${{file##*/}}" ] && exec rm "{_SKIPPED}/${{file##*/}}"
 # PostgreSQL asks for these out of turn, so they would wait for the whole backlog.
 case $file in *.history | *.backup) exec "$@" "$file" ;; esac
 [ -d $parallel ] || {{ backlog && mkdir -p $parallel; }} || exec "$@" "$file"
@@ -34,6 +37,15 @@ esac
 _PREFETCH_WAIT_S = 15
 _PREFETCH_BYTES = 1 << 30
 _KILL_ROUNDS = 100
+
+
+def skip_push(data_dir: Path, name: str) -> None:
+    """Let archive_command succeed for a segment without storing it.
+
+    Removing its marker instead would make a parallel push wait for a worker that no longer sees the file.
+    """
+    (data_dir / _SKIPPED).mkdir(parents=True, exist_ok=True)
+    (data_dir / _SKIPPED / name).touch()
 
 
 def prefetch_dir(data_dir: Path) -> Path:

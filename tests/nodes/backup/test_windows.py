@@ -1,5 +1,7 @@
 """A recovery window has only this cluster's WAL, and only moments that a restore can reach."""
 
+import shutil
+import signal
 import subprocess
 
 import pytest
@@ -92,3 +94,36 @@ def test_a_duplicate_that_is_no_mark_fails_a_verification(cluster):
     (file,) = stored(cluster.repository, name)
     subprocess.run(["cp", "-p", file, file.with_name(f"{name}-{'1' * 40}{file.suffix}")], check=True)
     assert f"two files for WAL segment {name}" in run(settled(cluster), "backup", "verify", code=1)
+
+
+def test_a_tablespace_that_is_gone_again_ends_the_window_too(cluster):
+    node = cluster["n1"]
+    (node.directory / "space").mkdir()
+    give(node.directory / "space")
+    node.order(f"CREATE TABLESPACE other LOCATION '{node.directory}/space'")
+    node.order("DROP TABLESPACE other")
+    (node.directory / "space").rmdir()
+    cluster.wait_until(lambda: len(backups.backups(node)["windows"]) == 2, 90, "a new backup starts a new window")
+    run(settled(cluster), "backup", "drill")
+
+
+def test_a_reverted_host_leaves_the_wal_that_it_has_lost_restorable(cluster):
+    node, snapshot = cluster["n1"], cluster.directory / "snapshot"
+    node.end(signal.SIGINT)
+    subprocess.run(["cp", "-a", node.directory, snapshot], check=True)
+    node.start()
+    cluster.wait_until(node.writable, 60, "it runs")
+    for _ in range(3):
+        node.order("INSERT INTO kept VALUES ('lost')")
+        moment = clock(node)
+        node.order("SELECT pg_current_xact_id()")
+        name = switch_wal(node)
+    cluster.wait_until(lambda: stored(cluster.repository, name), 30, "it is archived")
+    node.lose_host()
+    shutil.rmtree(node.directory)
+    subprocess.run(["cp", "-a", snapshot, node.directory], check=True)
+    node.start()
+    cluster.wait_until(node.writable, 60, "it runs")
+    assert "was reverted" in await_finding(cluster, node, "backup.repository")["message"]
+    run(node, "backup", "extract", "--to", moment, "--database", "postgres", "--into", "found")
+    assert node.order("SELECT count(*) FROM kept", "found") == [(4,)]

@@ -141,3 +141,24 @@ def test_the_record_of_the_last_release_is_checked(copies, is_real, expected):
     if is_real:
         os.truncate(member.data_dir / path, 100)
     assert checks.after().keys() == expected
+
+
+def test_temporary_objects_of_a_role_without_rights_are_no_fault(copies):
+    checks = started(copies, "stderr")
+    checks.member.sql("CREATE ROLE guest")
+    checks.member.sql("CREATE COLLATION public.outdated (provider = icu, locale = 'de', version = '1')")
+    with checks.session("postgres") as session:
+        session.execute("""
+            SET SESSION AUTHORIZATION guest;
+            CREATE TEMP TABLE a (w text COLLATE public.outdated PRIMARY KEY CHECK (w > '' COLLATE public.outdated));
+            CREATE TEMP VIEW v AS SELECT 'a' COLLATE public.outdated;
+            CREATE DOMAIN pg_temp.d AS text COLLATE public.outdated;
+            CREATE COLLATION pg_temp.c (provider = icu, locale = 'de', version = '1');
+            CREATE TEMP TABLE b (word text COLLATE pg_temp.c PRIMARY KEY);
+            CREATE TEXT SEARCH DICTIONARY pg_temp."stopwords=nope" (template = simple);
+            CREATE TEXT SEARCH DICTIONARY pg_temp.t (
+                template = thesaurus, dictfile = thesaurus_sample, dictionary = 'pg_temp."stopwords=nope"')
+        """)
+        assert (checks.after(40), checks.result.health.checked) == ({}, True)
+    checks.member.sql("CREATE INDEX ON public.t (value COLLATE public.outdated)")
+    assert checks.after(40).keys() == {"collation.differs"}

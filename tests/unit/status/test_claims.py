@@ -88,6 +88,7 @@ CONNECTED = {"pg2": {"peers": frozenset({"pg1", "pg3"})}, "pg3": {"peers": froze
         ({"pg3": {"certificate": replace(TRUSTING, usable=False)}}, ""),
         ({"pg3": {"alerts": (Alert("member.foreign_passwords", "", ""),)}}, ""),
         ({"pg3": {"alerts": (Alert("config.read_only", "", ""),)}}, ""),
+        ({"pg3": {"alerts": (Alert("member.port_closed", "", "", subject="pg2"),)}}, ""),
     ],
 )
 def test_a_member_that_could_not_follow_is_named_and_not_counted(standbys, named):

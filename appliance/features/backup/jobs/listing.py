@@ -35,6 +35,7 @@ _CHECK_FACTOR = 8
 """`backup check` lists this many times as much as a periodic listing."""
 _Item = TypeVar("_Item")
 _DUMP_LIMIT_S = 60.0
+_CLOCKS_APART_S = 2.0
 _CORRUPT = "its file is empty or corrupt"
 _TRANSACTION_END = re.compile(rb"desc: (?:COMMIT|ABORT)(?:_PREPARED \d+:)? (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+) UTC")
 
@@ -175,20 +176,23 @@ class Reader:
         return Listed(history, found, stanza, self._verified)
 
     def _with_tablespace(self, runs: Sequence[tuple[int, int]]) -> tuple[int, ...]:
-        """Return the segments that create a tablespace. On a host without any, they are no obstacle."""
+        """Return the segments that create a tablespace. They are no obstacle on a host without a data directory."""
         links, history, size = self._tablespace_links, self.history, self.history.segment_bytes
-        oids = [link.name for link in links.glob("*") if link.is_symlink()] if links is not None else []
-        if not oids or not runs or not self._ours:
+        if links is None or not links.is_dir() or not runs or not self._ours:
+            return ()
+        if self._listing.forks is None and not any(links.iterdir()):  # another cluster's or an abandoned history
             return ()
         marked = [n for t, n in windows.numbered(self.index.with_tablespace, size) if history.timeline_of(n) == t]
         backup, known = self._ours[-1], self._listing.known
-        first = backup.start_lsn // size
-        if max(marked, default=-1) >= first:
-            return tuple(sorted(marked))
+        first, searched_s = backup.start_lsn // size, backup.started_s
+        is_ended = max(marked, default=-1) >= first
         if known is not None and known.windows and known.timeline == history.timeline:
             first = max(first, known.windows[-1].end_lsn // size - 1)  # its last record may have been incomplete
-        span = range(first, runs[-1][1] // size)
-        found = creating_segment(self.repository, self._binaries, history, backup, oids, span)
+            searched_s = max(searched_s, known.windows[-1].end_s)
+        # Creating and dropping a link both change the directory.
+        if is_ended or links.stat().st_mtime < searched_s - _CLOCKS_APART_S:
+            return tuple(sorted(marked))
+        found = creating_segment(self.repository, self._binaries, history, range(first, runs[-1][1] // size))
         return tuple(sorted(marked if found is None else [*marked, found]))
 
 

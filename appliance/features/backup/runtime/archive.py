@@ -19,7 +19,7 @@ from appliance.features.backup.host import prepare, wal_processes
 from appliance.features.backup.jobs.specs import Listing, ListRepository, Result
 from appliance.features.backup.repository import FOREIGN_MARK, Repository
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
-from appliance.features.backup.runtime.foreign_wal import differs
+from appliance.features.backup.runtime.foreign_wal import differs, is_foreign
 from appliance.features.backup.runtime.local_segment import DamagedSegmentError, expect_sound
 from appliance.features.backup.second import of_repository
 from appliance.features.backup.soundness import FOREIGN
@@ -33,7 +33,7 @@ from appliance.postgres.datadir.directory import inspect
 from appliance.postgres.util import disk_space
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.parallel import in_order
-from appliance.postgres.wal.archive_spool import end_prefetch
+from appliance.postgres.wal.archive_spool import end_prefetch, skip_push
 from appliance.postgres.wal.archive_status import ArchiveStatus, segment_start
 from appliance.postgres.wal.listing import WalFiles
 from appliance.postgres.wal.segments import oldest_lsn
@@ -49,6 +49,10 @@ _POSITION = """
 SELECT lsn, left(pg_walfile_name(lsn), 8), pg_size_bytes(current_setting('wal_segment_size'))
 FROM pg_current_wal_flush_lsn() AS lsn
 """
+_BEHIND = (
+    "it has WAL from {} on that this primary has not written. If this host was reverted, restore those commits."
+    " If a clone has archived them, delete their files"
+)
 PUSHES_PER_ROUND = 512
 _COPIES_BYTES = 512 << 20
 
@@ -97,7 +101,10 @@ class ArchiveWatch:
         self._host_problem = self._problem = self._push_problem = ""
         self._unsound: set[tuple[str, str]] = set()
         """the damaged segments in pg_wal, with the ID of their data directory"""
-        self._tablespaces: list[str] = []
+        self._tablespaces_s: float | None = None
+        """when pg_tblspc last changed, as of the last listing"""
+        self._was_current = False
+        """this process has run with all archived WAL. Otherwise this host may be the clone, or was reverted"""
         self.version = ""
 
     @property
@@ -156,9 +163,9 @@ class ArchiveWatch:
         if listing.settled_lsn is None or (self._problem and age_s < _RETRY_S):
             return
         failed = [each.id for each in shown.state.operations if each.task is not None and each.phase is Phase.FAILED]
-        oids = sorted(os.listdir(self._context.config.postgresql.data_dir / "pg_tblspc"))
+        spaces_s = (self._context.config.postgresql.data_dir / "pg_tblspc").stat().st_mtime
         # A task may have found damage, and a new tablespace ends the window.
-        occasion = (backups.stanza, listing.timeline, backups.last_backup, backups.last_verify, failed[-1:], oids)
+        occasion = (backups.stanza, listing.timeline, backups.last_backup, backups.last_verify, failed[-1:], spaces_s)
         moved = listing.settled_lsn != self._listed[1]
         is_refused = any(alert.code == "archive.failing" for alert in shown.report.alerts)  # perhaps for a foreign file
         unsettled = catalog is None or self._problem or is_refused or _is_provisional(catalog, listing, moved=moved)
@@ -167,11 +174,11 @@ class ArchiveWatch:
         every_s = soon_s if unsettled else LIST_EVERY_S if moved else IDLE_LIST_EVERY_S
         if occasion == self._listed[0] and age_s < every_s and (catalog is not None or age_s < 1):
             return
-        if oids and oids != self._tablespaces:
+        if self._tablespaces_s not in {None, spaces_s}:
             self.flush(strict=False)
         elif occasion != self._listed[0] and catalog is not None and catalog.backups:
             self._extend_window(catalog)
-        self._tablespaces = oids
+        self._tablespaces_s = spaces_s
         self._checked_s = now_s
         self.relist(QUERY_LIMIT_S)
         self._listed, self._problem = (occasion, listing.settled_lsn), ""
@@ -193,6 +200,7 @@ class ArchiveWatch:
 
     def _as_standby(self, shown: NodeSnapshot, now_s: float) -> None:
         """Check that this member could archive after a failover."""
+        self._was_current |= shown.report.streaming
         every_s = 2 * _RETRY_S if self._problem else LIST_EVERY_S
         if shown.state.backups.catalog is None or now_s - self._checked_s < every_s:
             return
@@ -223,34 +231,41 @@ class ArchiveWatch:
 
         One that it has archived is its own, because pgBackRest refuses other content under a stored name.
         """
-        if listing.settled_lsn is None or catalog.archived_lsn <= listing.settled_lsn:
+        if listing.settled_lsn is None:
             return False
+        if catalog.archived_lsn <= listing.settled_lsn:
+            self._was_current = True
+            return False
+        repository = Repository(self._context.site, listing.stanza)
         with closing(self._monitor()) as monitor:
             ((position, timeline, size_text),) = monitor.execute(_POSITION, limit_s=FLUSH_LIMIT_S)
             lsn, size = parse_lsn(position or ""), int(size_text or 0)
             if int(timeline or "0", 16) != catalog.timeline:
                 return False
-            if any(each.stop_lsn > lsn for each in catalog.backups if each.timeline == catalog.timeline):
-                # This server may be the clone, or may have been reverted. It must not spoil the other's windows.
-                raise PostgresError("a backup has more WAL than this primary, so another server uses the stanza")
             history = History(listing.timeline, listing.forks or (), size)
-            numbers = range(listing.settled_lsn // size, catalog.archived_lsn // size)
-            waiting = [n for n in numbers[:PUSHES_PER_ROUND] if not self._is_archived(history.file_of(n), size)]
-            foreign = [n for n in waiting if n >= lsn // size]
-            repository = Repository(self._context.site, listing.stanza)
-            for number in set(waiting[:1]).difference(foreign):  # the archiver will stop at the others in turn
-                stanza, file = repository.describe(), self._context.wal_dir / history.file_of(number)
-                if stanza is not None and differs(repository, stanza, file):
-                    foreign.insert(0, number)
-            for number in foreign:
-                repository.mark(history.file_of(number), FOREIGN_MARK)
-            for number in foreign:
-                self._context.events.emit("backup.error", "error", error=f"{history.file_of(number)}: {FOREIGN}")
-                if number >= lsn // size:  # a new backup needs segments whose names are free
-                    _switch(monitor)
+            numbers = range(listing.settled_lsn // size, catalog.archived_lsn // size)[:PUSHES_PER_ROUND]
+            waiting = {n: name for n in numbers if not self._is_archived(name := history.file_of(n), size)}
+            ahead = [name for number, name in waiting.items() if number >= lsn // size]
+            finished = [name for name in waiting.values() if name not in ahead]
+            # The archiver stops at each foreign one in turn, but the mirror would skip them.
+            compared = finished if self.second else finished[:1]
+            foreign = [name for name in compared if differs(repository, self._context.wal_dir / name)] + ahead
+            if not foreign:
+                self._was_current = True
+                return False
+            has_later_backup = any(each.stop_lsn > lsn for each in catalog.backups if each.timeline == catalog.timeline)
+            is_marked = is_foreign(repository, foreign[0])  # before this process was killed
+            if has_later_backup or not (self._was_current or is_marked):
+                raise PostgresError(_BEHIND.format(foreign[0]))
+            for name in foreign:
+                repository.mark(name, FOREIGN_MARK)
+                self._context.events.emit("backup.error", "error", error=f"{name}: {FOREIGN}")
                 if not self.second:
-                    ArchiveStatus(self._context.wal_dir).give_up(history.file_of(number))
-        return bool(foreign)
+                    skip_push(self._context.config.postgresql.data_dir, name)
+            # A new backup needs free names, also for the segment before its first one. This wakes the archiver too.
+            for _ in range(len(ahead) + 1):
+                _switch(monitor)
+        return True
 
     def _monitor(self) -> Monitor:
         section = self._context.config.postgresql

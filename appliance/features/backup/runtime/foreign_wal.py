@@ -6,17 +6,24 @@ A clone of the primary has its system identifier, timeline and archive_command. 
 import tempfile
 from pathlib import Path
 
-from appliance.features.backup.repository import FOREIGN_MARK, Repository, Stanza
+from appliance.features.backup.repository import Repository
 from appliance.postgres.wal.pages import opened
 
 
-def differs(repository: Repository, stanza: Stanza, own_file: Path) -> bool:
+def is_foreign(repository: Repository, name: str) -> bool:
+    stanza = repository.describe()
+    return stanza is not None and name in repository.segments(stanza, name[:16]).foreign
+
+
+def differs(repository: Repository, own_file: Path) -> bool:
     """Compare a finished segment with the stored one. Return False if either cannot be read.
 
     Only the valid pages count, because members can have different bytes after a WAL switch.
     """
-    if repository.stored_segment(stanza, own_file.name)[0].endswith(FOREIGN_MARK):
+    if is_foreign(repository, own_file.name):
         return True
+    if (stanza := repository.describe()) is None:
+        return False
     with tempfile.TemporaryDirectory(prefix="query-", dir=repository.site.directory) as place:
         stored_file = Path(place, own_file.name)
         stored_file.write_bytes(repository.segment(stanza, own_file.name))

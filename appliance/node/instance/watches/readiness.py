@@ -82,4 +82,4 @@ class ReadinessWatch:
                     f"cannot connect to PostgreSQL on {name} at {standbys[name]} ({why}), as a failover would need"
                 )
                 hint = f"open that port between all members, and check postgresql.listen on {name}"
-                yield Alert("member.port_closed", message, hint)
+                yield Alert("member.port_closed", message, hint, subject=name)
