@@ -146,7 +146,7 @@ def examine(logins: Logins, name: str) -> Database:
         f"{value}.{'ths' if template == 'thesaurus' else _SUFFIXES[option.lower()]}"
         for template, options in needs["dictionaries"]
         for option, value in _OPTION.findall(options or "")
-        if option.lower() in _SUFFIXES
+        if value and option.lower() in _SUFFIXES
     )
     filled = tuple(f"{needs['quoted']}.{table}" for table in needs["filled"])
     return Database(tuple(faults), tuple(orders), libraries, files, needs["scanned"], needs["unlogged"], filled)

@@ -186,9 +186,11 @@ class Reader:
         backup, known = self._ours[-1], self._listing.known
         first, searched_s = backup.start_lsn // size, backup.started_s
         is_ended = max(marked, default=-1) >= first
-        if known is not None and known.windows and known.timeline == history.timeline:
-            first = max(first, known.windows[-1].end_lsn // size - 1)  # its last record may have been incomplete
-            searched_s = max(searched_s, known.windows[-1].end_s)
+        if known is not None:
+            later_forks = (fork.lsn for fork in history.forks if fork.timeline >= known.timeline)
+            known_lsn = min([known.archived_lsn, *later_forks])
+            first = max(first, known_lsn // size - 1)  # its last record may have been incomplete
+            searched_s = max([searched_s, *(window.end_s for window in known.windows)])
         # Creating and dropping a link both change the directory.
         if is_ended or links.stat().st_mtime < searched_s - _CLOCKS_APART_S:
             return tuple(sorted(marked))

@@ -19,7 +19,7 @@ from appliance.features.backup.host import prepare, wal_processes
 from appliance.features.backup.jobs.specs import Listing, ListRepository, Result
 from appliance.features.backup.repository import FOREIGN_MARK, Repository
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
-from appliance.features.backup.runtime.foreign_wal import differs, is_foreign
+from appliance.features.backup.runtime.foreign_wal import differing, marked
 from appliance.features.backup.runtime.local_segment import DamagedSegmentError, expect_sound
 from appliance.features.backup.second import of_repository
 from appliance.features.backup.soundness import FOREIGN
@@ -248,14 +248,17 @@ class ArchiveWatch:
             ahead = [name for number, name in waiting.items() if number >= lsn // size]
             finished = [name for name in waiting.values() if name not in ahead]
             # The archiver stops at each foreign one in turn, but the mirror would skip them.
-            compared = finished if self.second else finished[:1]
-            foreign = [name for name in compared if differs(repository, self._context.wal_dir / name)] + ahead
+            compared = finished[:1] if self._was_current and not self.second else finished
+            if (stanza := repository.describe()) is None:
+                raise PostgresError(f"stanza {listing.stanza} is not in the repository; is it mounted?")
+            known = marked(repository, stanza, list(waiting.values()))  # this process may have been killed since
+            files = [self._context.wal_dir / name for name in compared if name not in known]
+            foreign = sorted({*known, *ahead, *differing(repository, stanza, files, self._at_once(size))})
             if not foreign:
                 self._was_current = True
                 return False
             has_later_backup = any(each.stop_lsn > lsn for each in catalog.backups if each.timeline == catalog.timeline)
-            is_marked = is_foreign(repository, foreign[0])  # before this process was killed
-            if has_later_backup or not (self._was_current or is_marked):
+            if has_later_backup or not (self._was_current or known):
                 raise PostgresError(_BEHIND.format(foreign[0]))
             for name in foreign:
                 repository.mark(name, FOREIGN_MARK)

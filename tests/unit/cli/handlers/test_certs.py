@@ -230,7 +230,7 @@ def test_nothing_is_overwritten_unasked(place, appliance):
         (("issue", "ca"), 4, "its files would overwrite those of the CA"),
         (("issue", "n 1"), 2, "MEMBER: 'n 1' is not a valid name"),
         (("issue", "n1", "--valid-for", "3m"), 2, "--valid-for: '3m' is ambiguous; write 3min or 90d"),
-        (("issue", "n1", "--valid-for", "0d"), 2, "--valid-for: '0d' is not a duration of at most 100y"),
+        (("issue", "n1", "--valid-for", "0d"), 2, "--valid-for: '0d' is too short; use at least 1s"),
         (("issue", "n1", "--valid-for", "101y"), 2, "--valid-for: '101y' is too long; use at most 100y"),
         (("issue", "n1", "--host", "a b"), 1, "'a b' is neither a DNS name nor an IP address"),
         (("rotate-ca", "finish"), 4, "no rotation is in progress"),
