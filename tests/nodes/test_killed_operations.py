@@ -66,6 +66,7 @@ def test_a_switchover_ends_whoever_dies(cluster, phase, victim, kill):
     source, (target, witness) = cluster.primary(), cluster.standbys()
     with Ledger(cluster) as ledger:
         begun = witness.post("switchovers", {"to": target.name})
+        assert begun.status in {200, 202}, begun.body
         when(cluster, witness, begun.body["id"], lambda phases: phase in phases)
         dead = {"source": source, "target": target}[victim]
         kill(dead)

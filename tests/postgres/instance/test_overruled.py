@@ -12,12 +12,11 @@ from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, LeaseStatus, Member, NodeRole, Position, SyncSet, SyncVersion
 from appliance.config.model import NodeConfig
-from appliance.guard.client import GuardStatus, Postmaster
+from appliance.guard.client import Exited, GuardStatus, Postmaster
 from appliance.ha.model.observation import Notes
 from appliance.node.instance.manager import LocalPostgres
 from appliance.postgres.datadir.logical_slots import logical_slots
 from appliance.postgres.datadir.tablespaces import make_missing
-from appliance.postgres.log.errors import last_words
 from appliance.postgres.util.errors import PostgresError
 from tests.harness.observer import observer_of
 
@@ -215,7 +214,8 @@ def test_the_directory_of_a_new_tablespace_is_made_where_it_can_be(primary):
     primary.crash()
     node.local.server.start_standby(STATE, Policy(), "")
     assert primary.process.wait(20) == 1
-    assert "Create this directory for the tablespace" in last_words(node.local.log_file)
+    node.status = replace(node.status, postmaster=None, last_exit=Exited(primary.process.pid, 1, None, True))
+    assert "Create this directory for the tablespace" in node.look().failed_start.error
     node.local.server.start_standby(STATE, Policy(), "")
     primary.until(lambda seen: seen.in_recovery)
     assert place.is_dir()
