@@ -29,6 +29,15 @@ def lose_host(node):
     node.lose_host()
 
 
+def accepted(cluster, node, route, body):
+    """A refusal can be temporary: the lag is judged by two reports of different age."""
+    until_s = time.monotonic() + END_LIMIT_S
+    while (answer := node.post(route, body)).status not in {200, 202}:
+        assert time.monotonic() < until_s, f"{answer.body}\n{cluster.evidence()}"
+        time.sleep(0.2)
+    return answer
+
+
 def when(cluster, node, operation, reached):
     """The operation, once the phases that it has been in are enough."""
     until_s = time.monotonic() + END_LIMIT_S
@@ -65,8 +74,7 @@ IN_THE_GATE = ("stopping", "source", lose_host)
 def test_a_switchover_ends_whoever_dies(cluster, phase, victim, kill):
     source, (target, witness) = cluster.primary(), cluster.standbys()
     with Ledger(cluster) as ledger:
-        begun = witness.post("switchovers", {"to": target.name})
-        assert begun.status in {200, 202}, begun.body
+        begun = accepted(cluster, witness, "switchovers", {"to": target.name})
         when(cluster, witness, begun.body["id"], lambda phases: phase in phases)
         dead = {"source": source, "target": target}[victim]
         kill(dead)
