@@ -16,6 +16,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Literal
 
+from appliance import __version__
 from appliance.frozen import frozen, replace
 from appliance.guard.connection import Connection, GuardError, Message, NotTakenError, granted
 from appliance.guard.fence_log import FENCE_NAME
@@ -49,6 +50,8 @@ class Deadline:
     """CLOCK_BOOTTIME of SIGQUIT."""
     half_margin_s: float
     """The time from SIGQUIT until SIGKILL for all remaining processes."""
+    reads_until_s: float | None = None
+    """CLOCK_BOOTTIME from which statements wait (R9a). None: they never do."""
 
 
 @frozen
@@ -203,6 +206,7 @@ class GuardClient:
         deadline: Deadline | None,
     ) -> int:
         """Start the postmaster and return its pid. A deadline is in force before the process starts."""
+        self._replace_outdated()
         answer = self._call(
             "start",
             limit_s=START_LIMIT_S,
@@ -250,6 +254,23 @@ class GuardClient:
         The next guard knows of no fence and accepts a deadline of any epoch. This waits until the old guard is
         unreachable, because it would report its fence again.
         """
+        self._quit_and_wait()
+        fence = self._run_dir / FENCE_NAME
+        with suppress(FileNotFoundError):
+            fence.rename(fence.with_name(f"{fence.stem}.before-recovery-{recovery}{fence.suffix}"))
+        with suppress(FileNotFoundError):
+            # Sync even if a killed process did the rename. notes.json is reset after this and the record is never
+            # checked again, so a fence that reappears after a power failure would be trusted forever.
+            sync_directory(self._run_dir)
+
+    def _replace_outdated(self) -> None:
+        """Replace a guard of another release, unless it has a postmaster. It survives upgrades of the node process."""
+        status = self._call("status")
+        if status.get("release") != __version__ and status["postmaster"] is None:
+            self._quit_and_wait()
+            self.ensure()
+
+    def _quit_and_wait(self) -> None:
         until_s = time.monotonic() + CALL_LIMIT_S
         try:
             self.quit()
@@ -260,13 +281,6 @@ class GuardClient:
         except GuardError as error:
             if error.code != "unreachable":
                 raise
-        fence = self._run_dir / FENCE_NAME
-        with suppress(FileNotFoundError):
-            fence.rename(fence.with_name(f"{fence.stem}.before-recovery-{recovery}{fence.suffix}"))
-        with suppress(FileNotFoundError):
-            # Sync even if a killed process did the rename. notes.json is reset after this and the record is never
-            # checked again, so a fence that reappears after a power failure would be trusted forever.
-            sync_directory(self._run_dir)
 
     def _receive_events(self) -> None:
         """Move the events that have arrived from the connection to `_waiting`."""

@@ -12,6 +12,8 @@ class Deadline(NamedTuple):
     epoch: int
     at_s: float
     half_margin_s: float
+    reads_until_s: float | None = None
+    """the end of the read lease (R9a); None: statements never wait"""
 
     def has_passed(self, now_s: float) -> bool:
         return now_s >= self.at_s

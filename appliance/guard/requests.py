@@ -83,7 +83,8 @@ def deadline_in(request: Fields) -> Deadline | None:
         raise Refused(
             "bad_request", f"deadline out of range: at {at_s} s, half margin {half_margin_s} s, epoch {epoch}"
         )
-    return Deadline(epoch, at_s, half_margin_s)
+    reads_until_s = None if request.get("reads_until_s") is None else number(request, "reads_until_s")
+    return Deadline(epoch, at_s, half_margin_s, reads_until_s)
 
 
 def device_in(request: Fields) -> Device | None:

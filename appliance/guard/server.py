@@ -18,6 +18,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import NoReturn
 
+from appliance import __version__
 from appliance.guard.deadline import Refused
 from appliance.guard.fence_log import FenceLog, Fields
 from appliance.guard.linux import Timer, become_keeper_of_orphans, boottime_s, family, lock_memory
@@ -56,7 +57,7 @@ class Guard:
         self._recorder = recorder
         self._hello = {"event": "hello", "protocol": PROTOCOL, "pid": os.getpid()}
         self.locked_memory = locked_memory
-        self._about = {"pid": os.getpid(), "protocol": PROTOCOL, "locked_memory": locked_memory}
+        self._about = {"pid": os.getpid(), "protocol": PROTOCOL, "release": __version__, "locked_memory": locked_memory}
         self._watchdog = watchdog
         self._keeper = Supervisor(recorder, self._broadcast, watchdog)
         self._connections: set[Connection] = set()

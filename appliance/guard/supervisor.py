@@ -23,6 +23,7 @@ from appliance.guard.linux import (
     spawn,
     works_in,
 )
+from appliance.guard.read_lease import SharedReadLease
 from appliance.guard.watchdog import ARM_LIMIT_S, Wanted, Watchdog
 
 HALF_MARGIN_S = 0.25
@@ -86,6 +87,7 @@ class Supervisor:
         self.last_fence = recorder.last_fence()
         fenced_epoch = self.last_fence and self.last_fence.get("epoch")
         self._held = HeldDeadline(fenced_epoch if isinstance(fenced_epoch, int) else None)
+        self._read_lease = SharedReadLease()
 
     @property
     def deadline(self) -> Deadline | None:
@@ -105,7 +107,7 @@ class Supervisor:
             )
         self.hold(deadline, device)
         try:
-            pid = spawn(program)
+            pid = spawn(self._read_lease.passed_to(program))
         except SpawnError as error:
             self.hold(None)
             raise Refused("start_failed", str(error)) from error
@@ -132,6 +134,7 @@ class Supervisor:
         """
         before = self.deadline and self.deadline.epoch
         self._held.hold(deadline)
+        self._read_lease.follow(deadline)
         after = deadline and deadline.epoch
         if before != after:
             self._recorder.log("deadline.changed", epoch=after, at_s=deadline and deadline.at_s)

@@ -29,6 +29,7 @@ switchovers at full write speed. `cost` measures CPU time and memory while a cli
 `release` compares that cost, the first lease renewal and failover times with the last release.
 `tune` compares pgbench with and without `config tune`; each run takes about two minutes.
 `commit-wait` compares pgbench and failovers with and without that module.
+`read-lease` compares reads and a host loss with the last release, and measures how long reads wait for a late renewal.
 `activity` measures the sampling of sessions, while idle and with 1,000 connections.
 `stalls` counts the failovers that a stall of all disks causes, on this version and the last release; it needs root.
 """
@@ -79,6 +80,7 @@ from tests.bench.operating import commands, configuration, scale
 from tests.bench.outages import outages
 from tests.bench.page import page
 from tests.bench.prewarm import prewarm
+from tests.bench.read_lease import read_lease
 from tests.bench.result import Result
 from tests.bench.router import router
 from tests.bench.routes import routes
@@ -121,6 +123,7 @@ ON_REQUEST = (
     "prewarm",
     "tune",
     "commit-wait",
+    "read-lease",
     "growth",
     "upgrade",
     "zones",
@@ -199,6 +202,7 @@ def measure(options: argparse.Namespace) -> Iterator[Result]:
         prewarm,
         tune,
         commit_wait,
+        read_lease,
         growth,
         upgrade,
         zones,

@@ -18,10 +18,10 @@ def commit_wait(runs):
             each.wait_whole()
             pgbench_output(each, "-i", "-q", "-s", "8")
         for script in ("tpcb-like", "select-only"):
-            rates = alternate([partial(_rate, each, script) for each in clusters], runs)
+            rates = alternate([partial(pgbench_rate, each, script) for each in clusters], runs)
             yield ratio(f"commit-wait-{script}", f"pgbench's rate with the module, {script}", *rates, unit="tps")
 
 
-def _rate(cluster, script):
+def pgbench_rate(cluster, script):
     output = pgbench_output(cluster, "-n", "-M", "prepared", "-b", script, "-c", "8", "-T", "5")
     return float(re.search(r"tps = (\S+)", output)[1])

@@ -39,7 +39,7 @@ def release(runs: int) -> Iterator[Result]:
 
 
 def _compare_cost(python: Path, runs: int) -> Iterator[Result]:
-    with _pair(python) as clusters:
+    with pair(python) as clusters:
         for cluster in clusters:
             cluster.lead(cluster.standbys()[0])  # the Raft leader costs more, and must be in the same row for both
         for row, used in cpu_by_row(clusters, runs).items():
@@ -50,7 +50,7 @@ def _compare_cost(python: Path, runs: int) -> Iterator[Result]:
 
 
 def _compare_renewal(python: Path, runs: int) -> Iterator[Result]:
-    with _pair(python, PATIENT) as clusters:
+    with pair(python, PATIENT) as clusters:
         times = alternate([partial(first_renewal_s, cluster) for cluster in clusters], runs)
     what = "a restarted node process renews its lease after"
     yield difference("first-renewal-time", what, *times, limit=LATER_RENEWAL_S)
@@ -62,7 +62,7 @@ def _compare_failovers(python: Path, runs: int) -> Iterator[Result]:
 
 
 @contextmanager
-def _pair(python: Path, settings: Mapping[str, object] | None = None) -> Iterator[tuple[Cluster, Cluster]]:
+def pair(python: Path, settings: Mapping[str, object] | None = None) -> Iterator[tuple[Cluster, Cluster]]:
     """Start a cluster of this version, and one of the version that `python` has installed."""
     with Cluster(settings=settings) as ours, Cluster(settings=settings) as theirs:
         for node in theirs:
@@ -71,7 +71,7 @@ def _pair(python: Path, settings: Mapping[str, object] | None = None) -> Iterato
 
 
 def _compare_events(python: Path, names: Sequence[str], runs: int) -> Iterator[Result]:
-    with _pair(python) as (ours, theirs):
+    with pair(python) as (ours, theirs):
         yield from compare_clusters(ours, theirs, names, runs)
 
 

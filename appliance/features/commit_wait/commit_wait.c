@@ -3,13 +3,19 @@
  *
  * SyncRepWaitForLSN() raises a warning before it leaves the queue of waiting commits. The log hook continues the wait
  * there, while the transaction is still invisible and holds its locks.
+ *
+ * Also keep a statement waiting while the primary's read lease has expired (R9a, decision 0107).
  */
 #include "postgres.h"
 
 #include <poll.h>
+#include <sys/mman.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "access/xact.h"
+#include "catalog/objectaccess.h"
+#include "executor/executor.h"
 #include "fmgr.h"
 #include "miscadmin.h"
 #include "postmaster/postmaster.h"
@@ -18,14 +24,20 @@
 #include "storage/latch.h"
 #include "storage/proc.h"
 #include "tcop/utility.h"
+#include "utils/backend_status.h"
 #include "utils/guc.h"
+#include "utils/snapmgr.h"
 #include "utils/wait_event.h"
 
 PG_MODULE_MAGIC;
 PGDLLEXPORT void _PG_init(void);
 
 /* The node reads this text from the file, and prefers the later of two installed builds. */
-#define REVISION "Commit wait module revision 2."
+#define REVISION "Commit wait module revision 3."
+
+#define READ_LEASE_VARIABLE "APPLIANCE_READ_LEASE_FD"
+/* Thousands of sessions may wait, and must leave the node the CPU time to renew the lease. */
+#define READ_LEASE_POLL_MS 40
 
 #if PG_VERSION_NUM >= 190000
 #define LOG_LEVEL log_min_messages[MyBackendType]
@@ -35,6 +47,10 @@ PGDLLEXPORT void _PG_init(void);
 
 static emit_log_hook_type next_log_hook;
 static ProcessUtility_hook_type next_utility_hook;
+static ExecutorStart_hook_type next_executor_hook;
+static object_access_hook_type next_object_hook;
+static const volatile double *reads_until_s;	/* CLOCK_BOOTTIME, written by the guard; NULL without one */
+static bool has_read_lease = true;
 static bool interruptible;
 static int	saved_level;		/* log_min_messages while it is lowered, otherwise 0 */
 static char own_path[MAXPGPATH];
@@ -98,13 +114,64 @@ on_transaction(XactEvent event, void *unused)
 	}
 }
 
-/* These two statements wait before their own transaction's callbacks run. */
+static bool
+read_lease_expired(void)
+{
+	struct timespec now;
+
+	clock_gettime(CLOCK_BOOTTIME, &now);
+	return now.tv_sec + now.tv_nsec / 1e9 >= *reads_until_s;
+}
+
+/* The node must observe its server in order to renew the lease. */
+static bool
+is_node_session(void)
+{
+	return MyBEEntry->st_clientaddr.addr.ss_family == AF_UNIX && strncmp(application_name, "appliance", 9) == 0 &&
+		superuser_arg(GetAuthenticatedUserId());
+}
+
+/* Call this after the snapshot is taken. If it returns, no other primary had been elected at that time. */
+static void
+await_read_lease(void)
+{
+	if (!reads_until_s || MyBackendType != B_BACKEND || !read_lease_expired() || is_node_session())
+		return;
+	while (read_lease_expired())
+	{
+		WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, READ_LEASE_POLL_MS, PG_WAIT_EXTENSION);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+	}
+}
+
+static void
+on_executor_start(QueryDesc *query, int flags)
+{
+	await_read_lease();
+	next_executor_hook(query, flags);
+}
+
+/* A fast-path call, such as that of lo_read(), has no statement. */
+static void
+on_object(ObjectAccessType access, Oid class, Oid object, int part, void *argument)
+{
+	if (access == OAT_FUNCTION_EXECUTE && !debug_query_string && ActiveSnapshotSet())
+		await_read_lease();
+	if (next_object_hook)
+		next_object_hook(access, class, object, part, argument);
+}
+
 static void
 on_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityContext context, ParamListInfo parameters,
 		   QueryEnvironment *environment, DestReceiver *receiver, QueryCompletion *completion)
 {
 	TransactionStmt *statement = (TransactionStmt *) plan->utilityStmt;
 
+	/* COPY reads without the executor. SET has no snapshot, but a ROLLBACK has that of the failed statement. */
+	if (ActiveSnapshotSet() && !IsA(statement, TransactionStmt))
+		await_read_lease();
+	/* These two statements wait before their own transaction's callbacks run. */
 	if (IsA(statement, TransactionStmt) && !IsSubTransaction() &&
 		(statement->kind == TRANS_STMT_COMMIT_PREPARED || statement->kind == TRANS_STMT_ROLLBACK_PREPARED))
 		log_warnings();
@@ -118,9 +185,30 @@ check_interruptible(bool *value, void **extra, GucSource source)
 	return !*value || source == PGC_S_CLIENT;
 }
 
+/* Every process inherits the mapping. Without it, no statement waits, and the node finds no parameter. */
+static void
+map_read_lease(void)
+{
+	const char *number = getenv(READ_LEASE_VARIABLE);
+	void	   *memory = number ? mmap(NULL, sizeof(double), PROT_READ, MAP_SHARED, atoi(number), 0) : MAP_FAILED;
+
+	if (memory == MAP_FAILED)
+		return;
+	close(atoi(number));
+	unsetenv(READ_LEASE_VARIABLE);
+	reads_until_s = memory;
+	DefineCustomBoolVariable("appliance.read_lease", "Shows that statements wait while the read lease has expired.", NULL,
+							 &has_read_lease, true, PGC_INTERNAL, 0, NULL, NULL, NULL);
+	next_executor_hook = ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;
+	ExecutorStart_hook = on_executor_start;
+	next_object_hook = object_access_hook;
+	object_access_hook = on_object;
+}
+
 void
 _PG_init(void)
 {
+	map_read_lease();
 	DefineCustomBoolVariable("appliance.interruptible_commit",
 							 "Lets a cancel end this superuser connection's wait for a synchronous standby.", REVISION,
 							 &interruptible, false, PGC_SU_BACKEND, 0, check_interruptible, NULL, NULL);

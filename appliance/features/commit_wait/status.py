@@ -27,6 +27,15 @@ def notices(present: CurrentStatus) -> Iterator[Finding]:
             )
             turn_on = "run `appliance config set commit_wait=auto`; " if present.policy.commit_wait == "off" else ""
             yield Finding("commit_wait.interrupted", "advice", name, message, turn_on + HINT)
+    if present.policy.commit_wait == "off" or present.policy.fencing != "quorum":
+        return
+    for name, found, _ in _reported(present):
+        if found.in_force is not None and not found.read_lease:
+            message = (
+                f"{name}: PostgreSQL runs without the read lease; as a partitioned primary, it can answer with stale"
+                " rows after a failover"
+            )
+            yield Finding("commit_wait.stale_reads", "advice", name, message, HINT)
 
 
 def metrics(page: "Page", present: CurrentStatus) -> None:

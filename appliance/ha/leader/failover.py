@@ -23,6 +23,7 @@ from appliance.ha.election.ranking import (
 from appliance.ha.election.sync_selection import wanted_next
 from appliance.ha.leader.archive_replay import begin_replay, replay_note
 from appliance.ha.leader.unclean_stop import election_facts, primary_stop, with_kill
+from appliance.ha.model import read_lease
 from appliance.ha.model.predicates import free_timeline, keeps_lease_while_down
 from appliance.ha.model.reports import FRESH_S
 from appliance.ha.model.situation import Plan, Situation, fresh, in_vain, reported_position, silence_s
@@ -55,7 +56,7 @@ def depose_silent_primary(now: Situation) -> Plan | None:
     if silent_s <= now.policy.depose_after_s:
         return None
     reason = f"{held.node} did not renew its lease of epoch {held.epoch} for {silent_s:.1f} s"
-    return Plan(reason, (Depose(held.epoch, reason),))
+    return Plan(reason, (Depose(held.epoch, reason),), needs_silence_s=now.policy.depose_after_s)
 
 
 def _accepts_loss(state: ClusterState) -> bool:
@@ -87,6 +88,8 @@ def _why_skip_release(now: Situation, held: Appointment) -> str:
     if seen is not None and seen.report.outlives_kill and held.opened:
         reason = f"a process of PostgreSQL on {held.node} has outlived its kill"
     elif limit is not None and limit.is_failover and now.leader.phase_s > limit.seconds + _RELEASE_S:
+        if not read_lease.has_expired(now, now.leader.phase_s):
+            return ""
         disk = why_slow(seen.report.storage) if seen is not None else ""
         reason = f"{held.node} has not stopped in {now.leader.phase_s:.1f} s{f': {disk}' if disk else ''}"
     else:
@@ -119,12 +122,7 @@ def _suspect(now: Situation, held: Appointment) -> Plan | None:
     if held.unguarded:
         return None  # R17: no other member can be elected without its vote
     silent_s = silence_s(now.leader)
-    # After failure_timeout is lowered, the primary may still renew at the old pace, so count from that change.
-    if (
-        min(silent_s, now.leader.config_s) <= now.policy.failure_timeout_s
-        or _restarts(now, held.node)
-        or _renewal_pending(now, held)
-    ):
+    if not read_lease.has_expired(now, silent_s) or _restarts(now, held.node) or _renewal_pending(now, held):
         return None
     heard = {name: mark for name, mark in voters(now.state, now.reports).items() if name != held.node}
     reason = f"{held.node} did not renew its lease of epoch {held.epoch} for {silent_s:.1f} s"
@@ -133,7 +131,8 @@ def _suspect(now: Situation, held: Appointment) -> Plan | None:
     operation = now.state.running_operation()
     target = operation.target if operation is not None and operation.epoch == held.epoch else ""
     fails_over = operation is not None and operation.kind is OperationKind.FAILOVER
-    return Plan(reason, (_election(now, held, reason, target if fails_over else ""),))
+    election = _election(now, held, reason, target if fails_over else "")
+    return Plan(reason, (election,), needs_silence_s=now.policy.failure_timeout_s)
 
 
 def _renewal_pending(now: Situation, held: Appointment) -> bool:

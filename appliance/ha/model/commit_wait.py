@@ -15,6 +15,8 @@ class CommitWait:
     """the epoch of this member's last primary, if the module was in force there; otherwise 0"""
     problem: str = ""
     """why the next start cannot load the module, although the configuration asks for it"""
+    read_lease: bool = False
+    """statements on that server wait while its read lease has expired (R9a)"""
 
 
 def with_requirement(health: Health, found: CommitWait | None, setting: str) -> Health:

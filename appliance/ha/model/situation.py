@@ -43,6 +43,8 @@ class Plan:
     no_winner: str = ""
     """why no member can win the open election; empty if one can, or if that was not evaluated"""
     defects: tuple[Defect, ...] = ()
+    needs_silence_s: float = 0.0
+    """if set, the commands are valid only while no renewal has been confirmed for this long (T13)"""
 
 
 Rule = Callable[[Situation], Plan | None]

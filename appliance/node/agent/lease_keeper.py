@@ -7,8 +7,11 @@ import math
 from collections.abc import Callable
 
 from appliance.cluster.config import Policy
+from appliance.cluster.state import ClusterState
+from appliance.frozen import replace
 from appliance.guard.client import SILENCE_LIMIT_S, Exited, Fenced, GuardClient, GuardStatus
 from appliance.guard.connection import GuardError
+from appliance.ha.model import read_lease
 from appliance.ha.model.observation import LeaseSeen
 from appliance.node.agent.failsafe import Failsafe
 from appliance.node.agent.lease import NO_LEASE, Lease, adopted
@@ -86,6 +89,15 @@ class LeaseKeeper:
             self.guard_status = None
             self._end_silent_guard()
 
+    def follow_sync(self, state: ClusterState, policy: Policy) -> None:
+        """Shorten the read lease before a first synchronous standby lets an election end the lease early (R9a)."""
+        needs_own_vote = read_lease.needs_own_vote(state)
+        if needs_own_vote == self.lease.needs_own_vote:
+            return
+        self.lease = replace(self.lease, needs_own_vote=needs_own_vote)
+        if not self.lease.adopted:  # that one lacks the read lease, and ends a margin early
+            self._arm(policy)
+
     def hear_leader(self, policy: Policy) -> Confirmed | None:
         """Return the Raft leader's response, if one has arrived. Apply its renewal before any decision is made."""
         confirmed = self._reporter.hear()
@@ -101,7 +113,7 @@ class LeaseKeeper:
         if vouched.by != self.vouched_by:
             self._events.emit("lease.vouched", "warning", epoch=vouched.epoch, by=sorted(vouched.by))
         self.vouched_by = vouched.by
-        self._extend(vouched.epoch, vouched.asked_s, policy)
+        self._extend(vouched.epoch, vouched.asked_s, policy, grant_s=None)
 
     def _renew(self, confirmed: Confirmed, policy: Policy) -> None:
         """Extend the lease from the time just before the renewal was requested, and update the guard (R3)."""
@@ -109,20 +121,22 @@ class LeaseKeeper:
         if epoch is None or epoch <= self._notes.value.fenced_epoch:
             return
         held, self.vouched_by = self.lease.epoch, None
-        self._extend(epoch, confirmed.asked_s, policy)
+        self._extend(epoch, confirmed.asked_s, policy, confirmed.answer.read_lease_s)
         if self.lease.epoch != held:
             self._events.emit("lease.gained", epoch=epoch)
 
-    def _extend(self, epoch: int, asked_s: float, policy: Policy) -> None:
+    def _extend(self, epoch: int, asked_s: float, policy: Policy, grant_s: float | None) -> None:
         limit_s = self._limit_s()
         if limit_s <= max(asked_s, self.lease.until_s if epoch == self.lease.epoch else 0.0):
             return
-        self.lease = self.lease.renewed(epoch, min(asked_s, limit_s - policy.lease_s), policy)
-        status = self.guard_status
-        if status is not None and status.postmaster is not None and status.deadline_epoch == epoch:
-            self._arm(policy)
+        self.lease = self.lease.renewed(epoch, min(asked_s, limit_s - policy.lease_s), policy, grant_s)
+        self._arm(policy)
 
     def _arm(self, policy: Policy) -> None:
+        """Move the guard's deadline, if it has one of this epoch."""
+        status = self.guard_status
+        if status is None or status.postmaster is None or status.deadline_epoch != self.lease.epoch:
+            return
         try:
             self._guard.set_deadline(self.lease.deadline(policy))
         except GuardError as error:

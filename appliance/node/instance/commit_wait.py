@@ -28,13 +28,20 @@ class CommitWaitModule(PreloadedModule):
 
     def observe(self, answer: ServerStatus, binaries: Binaries, epoch: int) -> None:
         """`epoch` is this member's as the elected primary, or 0."""
-        loaded = any(parameter.name == modules.COMMIT_WAIT_PARAMETER for parameter in answer.fixed)
+        parameters = {parameter.name for parameter in answer.fixed}
+        loaded = modules.COMMIT_WAIT_PARAMETER in parameters
+        has_read_lease = modules.READ_LEASE_PARAMETER in parameters
         self.check(binaries, at_once=not loaded)
         in_force = loaded and self.loaded_has_passed
         last_epoch = self.seen.epoch if self.seen is not None else 0
         protected_epoch = last_epoch if answer.in_recovery else epoch * bool(in_force)
-        self.seen = CommitWait(in_force, protected_epoch, self.problem)
-        if self.wanted:
-            self.pending = {"commit_wait": Pending("off", "on")} if in_force is False and not self.problem else {}
-        else:
-            self.pending = {"commit_wait": Pending("on", "off")} if loaded else {}
+        self.seen = CommitWait(in_force, protected_epoch, self.problem, has_read_lease)
+        self.pending = {}
+        if not self.wanted and loaded:
+            self.pending = {"commit_wait": Pending("on", "off")}
+        elif not self.wanted or self.problem:
+            return
+        elif in_force is False:
+            self.pending = {"commit_wait": Pending("off", "on")}
+        elif not has_read_lease and self._installed_revision >= modules.READ_LEASE_REVISION:
+            self.pending = {"commit_wait": Pending("without the read lease", "on")}

@@ -31,6 +31,7 @@ class PreloadedModule:
         self._path: Path | None = None
         self._installed = self._missing = ""
         self._absent = False
+        self._installed_revision = 0
         self._loaded: str | None = None
         """The fingerprint at the last start; None if another node process started the server."""
         self._checked_s = self._tried_s = -math.inf
@@ -89,6 +90,7 @@ class PreloadedModule:
         self._checked_s = boottime_s()
         self._path = None
         self._installed = ""
+        self._installed_revision = 0
         self._missing = f"the {modules.TITLES[self.name]} is not installed"
         path = modules.find_module(self.name, binaries.major)
         self._absent = path is None
@@ -107,6 +109,7 @@ class PreloadedModule:
         else:
             self._path = path
             self._installed = key
+            self._installed_revision = modules.revision_of(path)
             self._missing = ""
 
     def _try(self, binaries: Binaries, path: Path, key: str) -> None:

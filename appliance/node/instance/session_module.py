@@ -8,7 +8,6 @@ from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.node.instance.preloaded_module import PreloadedModule
 from appliance.postgres.client.status_query import ServerStatus
 from appliance.postgres.config import modules
-from appliance.postgres.util.binaries import Binaries
 
 
 class SessionModule(PreloadedModule):
@@ -16,7 +15,6 @@ class SessionModule(PreloadedModule):
         super().__init__(modules.SESSIONS, state_dir)
         self.seen: SessionModuleSeen | None = None
         self.pending: Mapping[str, Pending] = {}
-        self._installed_revision = 0
 
     def observe(self, answer: ServerStatus, *, has_poolers: bool) -> None:
         """Read no file. Without poolers, no restart is asked for, and the module arrives with the next one."""
@@ -31,7 +29,3 @@ class SessionModule(PreloadedModule):
         elif revision < self._installed_revision:
             change = Pending(f"module revision {revision}", f"module revision {self._installed_revision}")
             self.pending = {"pooled_sessions": change}
-
-    def _inspect(self, binaries: Binaries) -> None:
-        super()._inspect(binaries)
-        self._installed_revision = 0 if self._path is None else modules.revision_of(self._path)

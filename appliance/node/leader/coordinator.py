@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import assert_never
 
 from appliance.cluster.codec import encode_command
-from appliance.cluster.commands import Command, Depose, NotePosition, NoteProgress, stamped
+from appliance.cluster.commands import Command, NotePosition, NoteProgress, stamped
 from appliance.cluster.config import Policy
 from appliance.cluster.defects import Defect
 from appliance.cluster.sites.roles import follows, lease_terms
@@ -25,6 +25,7 @@ from appliance.ha.election.sync_selection import standing
 from appliance.ha.leader.plan import plan
 from appliance.ha.leader.raft_leadership import LeadershipSeen, Tries, heir, loses_packets, may_hand_over
 from appliance.ha.leader.raft_membership import ChangeRole, DropReplica, HandOver, MembershipChange, next_change
+from appliance.ha.model import read_lease
 from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.replicas import ReplicaRole, Replicas, seen_by
 from appliance.ha.model.reports import ClockReading, ClockSeen, LeaderSeen, Report, ReportSeen, alike, of_generation
@@ -57,18 +58,18 @@ _LEAST_STALL_S = 0.3
 class LeaseLedger:
     """Records when each lease renewal was confirmed (R3), and which epochs must no longer be confirmed (T13).
 
-    One lock covers both: once revoking a lease has been proposed, no confirmation may follow in that term.
+    One lock covers both: once a revocation or an early election is proposed, no confirmation may follow in that term.
     """
 
     _lock: threading.Lock = field(default_factory=threading.Lock)
     _term: int = 0
     _confirmed_s: dict[int, float] = field(default_factory=dict)
-    _deposing: dict[int, object] = field(default_factory=dict)
+    _deposing: dict[int, set[object]] = field(default_factory=dict)
 
     def confirm(self, term: int, epoch: int, now_s: float) -> bool:
         with self._lock:
             self._enter(term)
-            if term < self._term or epoch in self._deposing:
+            if term < self._term or self._deposing.get(epoch):
                 return False
             # A thread that was delayed after reading the clock must not move the recorded time backwards.
             self._confirmed_s[epoch] = max(now_s, self._confirmed_s.get(epoch, now_s))
@@ -83,14 +84,14 @@ class LeaseLedger:
             self._enter(term)
             if term < self._term or self._confirmed_s.get(epoch, 0.0) >= confirmed_before_s:
                 return None
-            self._deposing[epoch] = token = object()
+            token = object()
+            self._deposing.setdefault(epoch, set()).add(token)
             return token
 
     def cease_deposing(self, epoch: int, token: object) -> None:
-        """Resume confirming, because this revocation can never enter the log. A later revocation stays in force."""
+        """Resume confirming, because this proposal can never take effect. Any other one stays in force."""
         with self._lock:
-            if self._deposing.get(epoch) is token:
-                del self._deposing[epoch]
+            self._deposing.get(epoch, set()).discard(token)
 
     def confirmed_s(self, term: int, epoch: int) -> float | None:
         with self._lock:
@@ -232,7 +233,9 @@ class Coordinator:
         serials = {name: serial for name, serial in serials.items() if name in received}
         reports = {name: ReportSeen(received[name][1], ages_s[name], clocks.get(name)) for name in serials}
         kept = {name: age_s for name, age_s in ages_s.items() if name in known and name not in serials}
-        return ReportAnswer(True, confirmed, view.index, reports, self._said, view.term, serials, kept)
+        # `view` precedes the barrier, so it may lack a change that shortens the grant.
+        grant_s = None if confirmed is None else read_lease.granted_s(self._replica.view().state)
+        return ReportAnswer(True, confirmed, view.index, reports, self._said, view.term, serials, kept, grant_s)
 
     def _confirm(self, term: int, report: Report, epoch: int) -> int | None:
         view = self._replica.view()
@@ -257,6 +260,7 @@ class Coordinator:
         self.silence_left_s = math.inf
         held = view.state.appointment
         opened_s = self._opened.age_s(held.epoch if held is not None and held.opened else 0, boottime_s())
+        self._config.age_s(view.state.config.version, boottime_s())  # a follower may be the next Raft leader (R9a)
         self._missed_failovers.hear(view, policy)
         if view.leader is not None and not view.is_leader:
             self._received = {}  # members now report elsewhere, so in a later term these ages would be wrong
@@ -283,7 +287,7 @@ class Coordinator:
             if self._reconcile_leadership(view, consensus, situation.leader.leading_s, opened_s, idle=idle):
                 return self._said  # the plan may blame the primary for packets that this node has lost
         for command in answer.commands:
-            self._propose(view, policy, answer, command)
+            self._propose(view, answer, command)
         return self._said
 
     def _reconcile_members(self, view: View[ClusterState], consensus: ReplicaStatus) -> str:
@@ -438,11 +442,14 @@ class Coordinator:
         self._away = {key: self._away.get(key, now_s) for key in keys.values()}
         return {name: now_s - self._away[key] for name, key in keys.items()}
 
-    def _propose(self, view: View[ClusterState], policy: Policy, answer: Plan, command: Command) -> None:
+    def _propose(self, view: View[ClusterState], answer: Plan, command: Command) -> None:
+        epoch = view.state.appointment.epoch if view.state.appointment is not None else 0
         token = None
-        if isinstance(command, Depose):
+        if answer.needs_silence_s:
+            if self._replica.view().state.config != view.state.config:
+                return  # a longer read lease may have been granted since (R9a)
             # A renewal may have been confirmed since the plan was made, so the ledger decides (T13).
-            token = self._ledger.begin_deposing(view.term, command.epoch, boottime_s() - policy.depose_after_s)
+            token = self._ledger.begin_deposing(view.term, epoch, boottime_s() - answer.needs_silence_s)
             if token is None:
                 return
         if isinstance(command, NotePosition | NoteProgress):
@@ -453,13 +460,12 @@ class Coordinator:
         self._proposed = self._replica.propose(
             encode_command(stamped(command, wall_time())), secrets.token_hex(8), PROPOSE_LIMIT_S, term=view.term
         )
-        self._proposed.add_done_callback(lambda outcome: self._answered(command, token, outcome.result()))
+        self._proposed.add_done_callback(lambda outcome: self._answered(epoch, token, outcome.result()))
 
-    def _answered(self, command: Command, token: object, outcome: Outcome) -> None:
+    def _answered(self, epoch: int, token: object, outcome: Outcome) -> None:
         """Update the ledger, which has a lock, and wake the loop to do the rest. Called on the Raft thread."""
-        never_logged = isinstance(outcome, Refused) and outcome.index is None
-        if isinstance(command, Depose) and never_logged:
-            self._ledger.cease_deposing(command.epoch, token)
+        if isinstance(outcome, Refused):
+            self._ledger.cease_deposing(epoch, token)
         self._wake()
 
 

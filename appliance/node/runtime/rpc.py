@@ -51,6 +51,8 @@ class ReportAnswer:
     """the serial numbers of `reports`"""
     ages_s: Mapping[str, float] = field(default_factory=dict)
     """for each report that the receiver already has and keeps: the time since its member last reported"""
+    read_lease_s: float | None = None
+    """how long the renewal lets the primary answer (R9a); None: for the whole lease"""
 
 
 @frozen

@@ -39,7 +39,8 @@ FROM pg_stat_activity WHERE backend_type IN ('client backend', 'walsender') AND 
 """The sessions that a closed connection gate (R5a) would reject. A session has no user name during authentication."""
 CONNECTING = "connecting"
 """pg_stat_wal_receiver omits a WAL receiver until it has connected, but that one can still confirm commits (R6)."""
-_NAMES = ", ".join(f"'{name}'" for name in (*ON_COMMAND_LINE, modules.COMMIT_WAIT_PARAMETER))
+_OF_MODULES = (modules.COMMIT_WAIT_PARAMETER, modules.READ_LEASE_PARAMETER)
+_NAMES = ", ".join(f"'{name}'" for name in (*ON_COMMAND_LINE, *_OF_MODULES))
 
 LOOK = f"""
 SELECT row_to_json(seen) FROM (

@@ -23,6 +23,9 @@ SESSIONS = "sessions"
 TITLES = {COMMIT_WAIT: "commit wait module", SESSIONS: "session module"}
 COMMIT_WAIT_PARAMETER = "appliance.interruptible_commit"
 """pg_settings lists it only while the module is loaded."""
+READ_LEASE_PARAMETER = "appliance.read_lease"
+"""pg_settings lists it only while that module has the guard's read lease (R9a)."""
+READ_LEASE_REVISION = 3
 SESSIONS_PARAMETER = "appliance.session_module"
 SESSIONS_REVISION_PARAMETER = "appliance.session_module_revision"
 SESSIONS_REVISION = 4

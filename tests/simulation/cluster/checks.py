@@ -106,7 +106,7 @@ class Checks:
         self._keep(commit.count, commit.record)
 
     def read(self, server):
-        """Where the lease fences, whoever is writable shows everything that was acknowledged.
+        """R9a: a primary that answers shows everything that was acknowledged, unless clocks lie.
 
         R5a: what was committed before the server became a primary is seen, acknowledged or not, and must not be lost.
         What was not waited for any more by a client who was told so is not counted.
@@ -114,8 +114,12 @@ class Checks:
         if server.by_hand:
             return  # the connection gate does not cover a primary that the node did not start
         self._leased(server)
+        until_s, profile = server.host.reads_until_s, self.world.profile
+        if until_s is not None and server.host.clock() >= until_s:
+            self.world.count("reads that wait")
+            return
         self.world.count("reads")
-        if self.world.profile.lease_fences and (missing := self._missing(server.wal)):
+        if (profile.lease_fences or not profile.clocks_lie) and (missing := self._missing(server.wal)):
             raise Violation(f"{server.host.name} is read and lacks {len(missing)} acknowledged commits")
         for count, record in enumerate(server.wal.records[: server.recovered], 1):
             if record.value is not None and record not in self.known:

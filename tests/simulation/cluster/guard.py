@@ -31,6 +31,7 @@ class Guard:
         except Refused as refused:
             raise GuardError(refused.code, str(refused)) from refused
         self.lease_ends_s = None if deadline is None else deadline.at_s + 2 * deadline.half_margin_s
+        self.host.reads_until_s = None if deadline is None else deadline.reads_until_s
         self.look_later()
 
     def look_later(self):
@@ -69,7 +70,9 @@ class Guard:
 
 def kept(deadline):
     """A deadline of the node's side as the guard's side has it."""
-    return None if deadline is None else Deadline(deadline.epoch, deadline.at_s, deadline.half_margin_s)
+    if deadline is None:
+        return None
+    return Deadline(deadline.epoch, deadline.at_s, deadline.half_margin_s, deadline.reads_until_s)
 
 
 class GuardPort:

@@ -48,6 +48,8 @@ class Host:
     random: Random
     kind: str = "data"
     rate: float = 1.0
+    reads_until_s: float | None = None
+    """what the guard shares with the commit wait module (R9a); it stays after a fence"""
     medium: Medium = field(default_factory=Medium)
     directory: Directory = field(default_factory=Directory)
     notes: Notes = field(default_factory=Notes)

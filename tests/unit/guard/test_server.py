@@ -161,6 +161,17 @@ def test_a_second_client_finds_the_guard_of_the_first(bench):
     other.close()
 
 
+def test_a_guard_of_another_release_is_replaced_before_a_start(bench):
+    old = launched_with(bench, "import appliance.guard.server as server; server.__version__ = '0.0.1'")
+    bench.start("exec sleep 600")
+    new = bench.client.status().pid
+    assert new != old
+    bench.client.kill_postgres()
+    bench.exited()
+    bench.start("exec sleep 600")
+    assert bench.client.status().pid == new
+
+
 def test_a_second_guard_is_refused_while_one_lives(bench):
     bench.client.ensure()
     command = [sys.executable, "-I", "-S", "-c", LAUNCH, str(PACKAGE_ROOT), "--dir", str(bench.run_dir)]
@@ -291,7 +302,7 @@ def test_the_guard_needs_the_standard_library_only():
     names = subprocess.run(command, check=True, capture_output=True, text=True, timeout=10).stdout.split()
     foreign = {name for name in names if name.split(".")[0] not in sys.stdlib_module_names}
     assert {name.split(".")[0] for name in foreign} <= {"appliance", "__main__"}
-    own = ("deadline", "fence_log", "linux", "requests", "server", "supervisor", "watchdog")
+    own = ("deadline", "fence_log", "linux", "read_lease", "requests", "server", "supervisor", "watchdog")
     assert {name for name in foreign if name.count(".") > 1} == {f"appliance.guard.{name}" for name in own}
     assert not {"dataclasses", "inspect", "subprocess", "pathlib"} & {*names}, "these cost megabytes"
 

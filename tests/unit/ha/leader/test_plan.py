@@ -46,6 +46,7 @@ from appliance.ha.model.archiving import Archived
 from appliance.ha.model.links import Linked, LinkSeen
 from appliance.ha.model.logical_slots import Readiness
 from appliance.ha.model.observation import Notes, WatchdogSeen
+from appliance.ha.model.read_lease import granted_s
 from appliance.ha.model.reports import FRESH_S, LeaderSeen
 from appliance.ha.model.situation import Plan
 from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen, UpgradeStep
@@ -773,6 +774,17 @@ def test_r9_a_silent_primary_is_not_stopped_for_the_vote_of_a_standby_that_wants
     reports = heard(report("pg1"), report("pg2"), report("pg3", wants_rebuild=rebuilds))
     asked = commands(situation(synchronous(), reports, confirmed_s=3.0))
     assert (OpenElection in map(type, asked)) is opens
+
+
+def test_r9a_a_manual_failover_stops_the_grants_and_waits_for_the_last_one():
+    stopping = operation(Phase.STOPPING, kind=OperationKind.FAILOVER)
+    present = replace(synchronous(), operations=(stopping,))
+    slow = replace(WAITING, failure_timeout_s=5.0)
+    reports = heard(report("pg1"), report("pg2"), report("pg3"))
+
+    assert (granted_s(synchronous()), granted_s(present)) == (2.0, 0.0)
+    assert OpenElection not in map(type, commands(situation(present, reports, slow, phase_s=4.9)))
+    assert OpenElection in map(type, commands(situation(present, reports, slow, phase_s=5.1)))
 
 
 def test_r9_a_failure_timeout_that_has_become_shorter_counts_from_then_on():

@@ -215,9 +215,9 @@ def test_r4_nothing_is_opened_with_the_lease_of_another_epoch(bench, action):
     bench.run(action, seen=standby("pg1"))
     assert bench.local.began == []
 
-    bench.lease = Lease(5, 1005.0)
+    bench.lease = Lease(5, 1005.0, reads_until_s=1001.0)
     bench.run(action, seen=standby("pg1"))
-    assert bench.local.began == [Deadline(5, 1005.0 - POLICY.guard_margin_s, POLICY.guard_margin_s / 2)]
+    assert bench.local.began == [Deadline(5, 1005.0 - POLICY.guard_margin_s, POLICY.guard_margin_s / 2, 1001.0)]
     assert bench.notes.value.epoch == 5, "obeyed, on disk, before it is done"
 
 

@@ -22,7 +22,7 @@ def status(**changes):
 def test_a_renewal_counts_from_before_it_was_asked_for():
     lease = NO_LEASE.renewed(4, asked_s=100.0, policy=POLICY)
 
-    assert lease == Lease(4, 100.0 + 6.0 * 0.99)
+    assert lease == Lease(4, 100.0 + 6.0 * 0.99, reads_until_s=100.0 + 6.0 * 0.99)
     assert lease.seen(103.0) == LeaseSeen(4, pytest.approx(2.94))
     assert lease.seen(200.0).left_s < 0
 
@@ -35,7 +35,25 @@ def test_an_answer_that_comes_late_never_shortens_the_lease():
 
 
 def test_another_epoch_is_another_lease():
-    assert Lease(4, 500.0).renewed(5, 100.0, POLICY) == Lease(5, 100.0 + POLICY.lease_s)
+    until_s = 100.0 + POLICY.lease_s
+    assert Lease(4, 500.0, reads_until_s=500.0).renewed(5, 100.0, POLICY) == Lease(5, until_s, reads_until_s=until_s)
+
+
+@given(st.floats(0.5, 60), st.floats(0, 0.1))
+def test_r9a_the_read_lease_ends_before_its_grant_on_the_fastest_clock(grant_s, drift):
+    policy = replace(POLICY, clock_drift=drift)
+    lease = NO_LEASE.renewed(4, 0.0, policy, grant_s)
+
+    assert 0 < lease.deadline(policy).reads_until_s <= lease.until_s
+    assert lease.reads_until_s * (1 + drift) / (1 - drift) <= grant_s + 1e-9
+
+
+def test_r9a_a_renewal_without_a_grant_extends_only_the_lease():
+    lease = NO_LEASE.renewed(4, 100.0, POLICY, 2.0)
+    later = lease.renewed(4, 110.0, POLICY, 0.0)
+
+    assert (later.until_s, later.reads_until_s) == (110.0 + POLICY.lease_s, 110.0)
+    assert replace(later, needs_own_vote=True).deadline(POLICY).reads_until_s == later.until_s
 
 
 @given(st.floats(0, 1e6), st.floats(5, 60), st.floats(0.1, 1.0), st.floats(0, 0.1))

@@ -112,7 +112,7 @@ def test_r3_the_lease_counts_from_before_the_renewal_was_asked_for(node):
 
     assert node.left_s == asked_s + POLICY.lease_s - node.clock.now_s
     until_s = asked_s + POLICY.lease_s
-    assert node.guard.deadlines[-1] == Deadline(4, until_s - POLICY.guard_margin_s, POLICY.guard_margin_s / 2)
+    assert node.guard.deadlines[-1] == Deadline(4, until_s - POLICY.guard_margin_s, POLICY.guard_margin_s / 2, until_s)
 
 
 def test_what_was_just_done_is_looked_at_soon_and_often_for_a_moment(node):
@@ -252,7 +252,7 @@ def test_a_renewal_that_brings_nothing_new_is_taken_and_shown_without_a_look(nod
     node.loop.wait(0.0)
 
     until_s = asked_s + POLICY.lease_s
-    assert node.guard.deadlines[-1] == Deadline(4, until_s - POLICY.guard_margin_s, POLICY.guard_margin_s / 2)
+    assert node.guard.deadlines[-1] == Deadline(4, until_s - POLICY.guard_margin_s, POLICY.guard_margin_s / 2, until_s)
     assert node.looks == looks
     assert node.published[-1].taken_s == taken_s, "what was seen is as old as before"
     assert node.published[-1].taken_s + node.left_s == until_s

@@ -7,8 +7,8 @@ import pytest
 
 from appliance.cluster.apply import apply
 from appliance.cluster.codec import Newer
-from appliance.cluster.commands import Appoint, ChangeSync, Depose, Recovered, RemoveMember
-from appliance.cluster.config import Policy
+from appliance.cluster.commands import Appoint, ChangeSync, Depose, OpenElection, Recovered, RemoveMember
+from appliance.cluster.config import Policy, policy_in_force
 from appliance.cluster.records import Config
 from appliance.cluster.state import FORMAT
 from appliance.cluster.values import LeaseStatus, NodeRole, Position
@@ -208,17 +208,40 @@ def test_t13_from_the_moment_it_proposes_to_depose_it_confirms_no_more(coordinat
     [
         (Consensus.refuse, 4),
         (Consensus.lose, None),
-        (lambda consensus: consensus.proposed[-1][1].set_result(Refused("lease.not_held", 8)), None),
+        (lambda consensus: consensus.proposed[-1][1].set_result(Refused("lease.not_held", 8)), 4),
     ],
     ids=["never logged", "unknown", "refused in the log"],
 )
-def test_t13_it_confirms_again_only_when_the_deposition_never_entered_the_log(
-    coordinator, consensus, clock, fate, confirmed
-):
+def test_t13_it_confirms_again_only_when_the_deposition_was_refused(coordinator, consensus, clock, fate, confirmed):
     silence(coordinator, consensus, clock)
     fate(consensus)
 
     assert coordinator.receive(RENEWAL).confirmed_epoch == confirmed
+
+
+def test_t13_a_refused_deposition_leaves_an_earlier_one_in_force(coordinator, consensus, clock):
+    silence(coordinator, consensus, clock)
+    consensus.lose()
+    step(coordinator, consensus)
+    consensus.refuse()
+
+    assert [type(command) for command in consensus.commands] == [Depose, Depose]
+    assert coordinator.receive(RENEWAL).confirmed_epoch is None
+
+
+def test_r9a_no_renewal_follows_the_proposal_of_an_early_election(coordinator, consensus, clock):
+    consensus.state = synchronous()
+    policy = policy_in_force(consensus.state)
+    assert coordinator.receive(RENEWAL).read_lease_s == policy.failure_timeout_s
+    coordinator.step(consensus.view(), policy)
+    consensus.lose()  # its change of the synchronous standbys, which have not reported
+    clock.now_s += policy.failure_timeout_s + 0.01
+    for name in ("pg2", "pg3"):
+        coordinator.receive(SendReport(report(name)))
+    coordinator.step(consensus.view(), policy)
+
+    assert type(consensus.commands[-1]) is OpenElection
+    assert coordinator.receive(RENEWAL).confirmed_epoch is None
 
 
 def test_t13_a_renewal_confirmed_between_plan_and_proposal_stops_the_deposition(
