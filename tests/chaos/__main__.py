@@ -12,6 +12,7 @@ import time
 from collections import Counter
 from dataclasses import asdict
 from datetime import UTC, datetime
+from pathlib import Path
 
 from tests.chaos import sites
 from tests.chaos.campaign import Campaign, Plan
@@ -51,6 +52,7 @@ def main() -> int:
         major=options.postgresql,
         subscribers=options.subscribers,
         router=options.router,
+        history=options.history,
     )
     began_s, commit = time.monotonic(), commit_of(*SOURCES)
     layout = f"{plan.nodes - 1} data nodes and a witness" if plan.witness else f"{plan.nodes} nodes"
@@ -91,34 +93,43 @@ def _parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="./dev chaos", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--minutes", type=float, default=10.0, help="no round of faults begins later (default 10)")
+    parser.add_argument("--minutes", type=float, help="no round of faults begins later (default 10; 0 with --only)")
     parser.add_argument("--seed", type=int, default=time.time_ns() % 1_000_000, help="default: a new one")
     parser.add_argument("--round", type=int, default=0, metavar="N", help="begin with this round of the schedule")
     parser.add_argument("--nodes", type=int, choices=(3, 5), default=3)
     parser.add_argument("--witness", action="store_true", help="make the last of the nodes a witness")
     parser.add_argument("--backups", action="store_true", help="take backups, and verify restores to random moments")
     parser.add_argument("--subscribers", action="store_true", help="add subscribers on the primary and on a standby")
-    parser.add_argument("--router", action="store_true", help="add clients that keep session state behind a router")
+    parser.add_argument("--router", action="store_true", help="add routers, and clients with session state")
+    parser.add_argument("--history", type=Path, metavar="FILE", help="write the list-append history in Elle's format")
     parser.add_argument("--postgresql", type=int, choices=MAJORS, default=0, help="default: the installed version")
     scope = parser.add_mutually_exclusive_group()
     scope.add_argument("--machine-only", action="store_true", help="use only the faults and operations of the gate")
     scope.add_argument(
         "--sites", action="store_true", help="use two linked sites and an arbiter, with their own faults"
     )
-    scope.add_argument("--only", nargs="+", default=[], metavar="NAME", help="run these faults or groups once each")
+    scope.add_argument(
+        "--only",
+        nargs="+",
+        default=[],
+        metavar="NAME",
+        help="run these faults or groups once each, and repeat them for --minutes",
+    )
     parser.add_argument("--list", action="store_true", help="list the names for --only")
     parser.add_argument("--mode", choices=("quorum", "on", "off"), default="quorum", help="synchronous_mode")
     parser.add_argument("--record", action="store_true", help=f"append the verdict to {EVIDENCE}")
     parser.add_argument("--total", action="store_true", help="only add up what is recorded of the present sources")
     options = parser.parse_args()
+    if options.minutes is None:
+        options.minutes = 0.0 if options.only else 10.0
     try:
         chosen = select(options.only, options.mode, backups=options.backups)
     except ValueError as error:
         parser.error(str(error))
     if options.subscribers and (options.postgresql < 17 or options.mode == "off"):
         parser.error("--subscribers needs --postgresql 17 or newer and a synchronous mode, where rows must be equal")
-    if options.router and options.sites:
-        parser.error("--router cannot be combined with --sites")
+    if options.sites and (options.router or options.history):
+        parser.error("--router and --history cannot be combined with --sites")
     if chosen and options.round >= len(chosen):
         parser.error(f"--round must be below {len(chosen)}, the number of chosen faults")
     return options
@@ -139,6 +150,12 @@ def _report(campaign: Campaign, commit: str, broken: str, took_s: float) -> dict
         "postgresql": plan.major or None,
         "subscribed_rows": tally.subscribed,
         "sessions": asdict(tally.sessions) if plan.router else None,
+        "history": {
+            "transactions": tally.history.transactions,
+            "partitions_beside_old_primary": tally.history.partitions_beside_old_primary,
+            "anomalies": dict(sorted(tally.history.anomalies.items())),
+            "acknowledged": dict(sorted(tally.history.acknowledged.items())),
+        },
         "took_s": round(took_s),
         "verdict": "failed" if broken else "ok",
         "failed": broken[:500],
@@ -175,6 +192,7 @@ def _line(report: dict[str, object]) -> str:
         "faults",
         "writes",
         "lost",
+        "history",
         "read_and_gone",
         "shown_and_gone",
         "cancelled",

@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -20,6 +20,9 @@ from tests.chaos.checks import CALM_S, OFF, Contents, Verdict, Window, check, lo
 from tests.chaos.clients import Clients, Lists, Role, appends, inserts, loads, reads, retried_inserts, transfers
 from tests.chaos.faults import FAULTS, OPERATIONS, Fault
 from tests.chaos.field import BEFORE, HEAL_LIMIT_S, SLOW_S, Field, keep_logs
+from tests.chaos.history import Transaction, edn_lines
+from tests.chaos.history_audit import HistoryTally, audit
+from tests.chaos.history_clients import Workload, history_roles
 from tests.chaos.holders import KINDS, holders
 from tests.chaos.ledger import Kind, Operation, acknowledged, read
 from tests.chaos.operations import ROUTINES
@@ -33,6 +36,8 @@ from tests.chaos.tables import Tables
 from tests.chaos.tenants import routed, tenants
 from tests.chaos.tolerance import HOST_LOSS, Claims, HostLoss
 from tests.harness.cluster import Cluster
+from tests.harness.installation import UNDER_TEST, Installation
+from tests.harness.network import CLIENT
 from tests.harness.node import Node
 from tests.harness.router import Router
 
@@ -80,6 +85,7 @@ class Tally:
     subscribed: dict[str, int] = field(default_factory=dict)
     """by subscriber: the rows that it had at the end, all equal to the primary's"""
     sessions: SessionTally = field(default_factory=SessionTally)
+    history: HistoryTally = field(default_factory=HistoryTally)
 
     def add(self, operations: list[Operation], windows: list[Window], verdict: Verdict) -> None:
         writes = [each for each in operations if each.kind is not Kind.READ]
@@ -108,7 +114,7 @@ class Plan:
     machine_only: bool = False
     """only the faults and operations of `faults.py`"""
     only: tuple[str, ...] = ()
-    """names of faults or groups to run once each, instead of a random schedule and regardless of `limit_s`"""
+    """names of faults or groups to run instead of a random schedule: each once, and again in turn until `limit_s`"""
     backups: bool = False
     """take backups during the faults, and end with restores to random moments"""
     major: int = 0
@@ -117,10 +123,17 @@ class Plan:
     """one subscriber reads on the primary and one on a standby, and both must end with the primary's rows"""
     router: bool = False
     """further clients keep their own role, settings and session state behind a router"""
+    history: Path | None = None
+    """the file for the list-append history, in Elle's format"""
+    installation: Installation = UNDER_TEST
+
+    def chosen(self) -> list[FaultKind]:
+        return select(self.only, self.mode, backups=self.backups)
 
     def schedule(self) -> Iterator[Round]:
         if self.only:
-            every = iter(once_each(self.seed, select(self.only, self.mode, backups=self.backups), HOST_LOSS))
+            kinds = itertools.cycle(self.chosen()) if self.limit_s else self.chosen()
+            every = once_each(self.seed, kinds, HOST_LOSS)
         elif self.machine_only:
             every = self._random_rounds(list(OPERATIONS))
         else:
@@ -146,11 +159,14 @@ class Campaign:
         self._tables = Tables("s0")
         self._struck: list[str] = []
         """in the current round"""
-        self._router: Router | None = None
+        self._routers: dict[str, Router] = {}
+        """by host"""
 
     def run(self) -> str:
         """What was broken, in words; empty when nothing was."""
         plan = self.plan
+        if plan.history is not None:
+            plan.history.write_text("")
         try:
             with Field(
                 plan.nodes,
@@ -159,12 +175,13 @@ class Campaign:
                 foreign_clients=plan.subscribers or not plan.machine_only,
                 backups=plan.backups,
                 major=plan.major,
+                installation=plan.installation,
             ) as field:
                 try:
                     with (
                         FindingLog(field) as findings,
                         subscribed(field, self.tally.subscribed) if plan.subscribers else nullcontext(),
-                        routed(field) if plan.router else nullcontext() as self._router,
+                        routed(field) if plan.router else nullcontext({}) as self._routers,
                     ):
                         restores = self._segments(field, findings)
                     if plan.router and (violations := list(self._check_pins(field))):
@@ -203,9 +220,9 @@ class Campaign:
         return restores
 
     def _finished(self, until_s: float) -> bool:
-        if self.plan.only:
-            return self.tally.rounds >= len(list(self.plan.schedule()))
-        return time.monotonic() > until_s and self.tally.rounds >= self.plan.min_rounds
+        plan = self.plan
+        min_rounds = len(plan.chosen()) - plan.first_round if plan.only else plan.min_rounds
+        return time.monotonic() > until_s and self.tally.rounds >= min_rounds
 
     def _segment(
         self, field: Field, tables: Tables, schedule: Iterator[Round], until_s: float, findings: FindingLog
@@ -213,8 +230,15 @@ class Campaign:
         self._windows.clear()
         self._tables, ledger = tables, self.directory / tables.schema
         field.wait_whole(HEAL_LIMIT_S).sql(tables.make())
+        clients = Clients(self._roles(field, tables), ledger, field.network.enter())
+        workload = Workload(tables, Random(f"history {self.plan.seed} {tables.schema}"))
+        recorders = Clients(history_roles(field, workload, self._routers), ledger / "history", field.network.enter())
+
+        def history(primary: Node) -> list[Transaction]:
+            return [*(each for client in recorders.clients for each in client.history), workload.final_read(primary)]
+
         try:
-            with Clients(self._roles(field, tables), ledger, field.network.enter()) as clients:
+            with clients, recorders:
                 self._wait_for_writes(field, clients)
                 for _ in range(SEGMENT_ROUNDS.get(self.plan.mode, 4)):
                     self._round(field, next(schedule), clients, findings)
@@ -222,9 +246,9 @@ class Campaign:
                         break
             primary = field.wait_whole(HEAL_LIMIT_S)
         except Exception as error:
-            self._check_broken(field, read(ledger), error)
+            self._check_broken(field, read(ledger), history, error)
             raise
-        final = self._check(read(ledger), primary)
+        final = self._check(field, read(ledger), history(primary), primary)
         field.cluster.wait_until(
             lambda: tables.same(field.cluster.data()), SAME_LIMIT_S, "all nodes hold the same rows"
         )
@@ -323,22 +347,29 @@ class Campaign:
         self._struck += [f"{strike.kind} on {node.name}"] if struck else []
         return running
 
-    def _check(self, operations: list[Operation], primary: Node) -> Contents:
+    def _check(self, field: Field, operations: list[Operation], history: list[Transaction], primary: Node) -> Contents:
         contents = self._tables.contents(primary)
         verdict = check(operations, contents, self._windows, self.plan.mode)
         self.tally.add(operations, self._windows, verdict)
-        if verdict.violations:
-            raise BrokenPromiseError("\n".join(verdict.violations))
+        anomalies = audit(history, field.partitions, self.tally.history, self.plan.history)
+        # Mode off promises no isolation across a failover, so its anomalies are only counted, as its losses are.
+        violations = [*verdict.violations, *(anomalies if self.plan.mode != OFF else ())]
+        if violations:
+            (self.directory / self._tables.schema / "history" / "history.edn").write_text("".join(edn_lines(history)))
+            raise BrokenPromiseError("\n".join(violations))
         return contents
 
-    def _check_broken(self, field: Field, operations: list[Operation], error: Exception) -> None:
+    def _check_broken(
+        self, field: Field, operations: list[Operation], history: Callable[[Node], list[Transaction]], error: Exception
+    ) -> None:
         """A run that did not heal may have lost something besides."""
         begun_s = (
             self._windows[-1].ended_s if self._windows else min((each.begun_s for each in operations), default=0.0)
         )
         self._windows.append(Window(begun_s, time.monotonic()))
         try:
-            self._check(operations, field.cluster.primary())
+            primary = field.cluster.primary()
+            self._check(field, operations, history(primary), primary)
         except BrokenPromiseError as broken:
             raise BrokenPromiseError(f"{_told(error)}\nand besides: {broken}") from error
         except Exception as unknown:
@@ -371,9 +402,9 @@ class Campaign:
             # nearly always a standby, which refuses it
             roles.append(Role(f"inside-{node.name}", dsn, _mixed(tables, lists), 0.1, inside, again_s=1.0))
             roles.append(Role(f"reader-{node.name}", _any(dsn), reads(tables, lists), 0.2, inside))
-        if self._router is not None:
-            roles += tenants(self._router, tables, lists, rng, self.tally.sessions)
-            roles += holders(self._router, tables, lists, self.tally.sessions)
+        if self._routers:
+            roles += tenants(self._routers[CLIENT], tables, lists, rng, self.tally.sessions)
+            roles += holders(self._routers[CLIENT], tables, lists, self.tally.sessions)
         return roles
 
     def _check_pins(self, field: Field) -> Iterator[str]:
@@ -404,8 +435,8 @@ class Campaign:
         self._note("tables", digests=self._tables.differences(field.cluster.data()), answers=field.answers)
         if (foreign_log := field.cluster.directory / "foreign.log").exists():
             shutil.copy(foreign_log, self.directory)
-        if self._router is not None:
-            (self.directory / "router.log").write_text(self._router.log())
+        for host, router in self._routers.items():
+            (self.directory / f"router-{host}.log").write_text(router.log())
         for log in field.cluster.directory.glob("on_*/postgres.log"):
             shutil.copy(log, self.directory / f"{log.parent.name}.log")
         if field.repository is not None:

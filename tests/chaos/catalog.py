@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 
-from tests.chaos import foreign, health, manual, reverts, unfit  # noqa: F401  # they register their scenarios
+from tests.chaos import failovers, foreign, health, manual, reverts, unfit  # noqa: F401  # they register their scenarios
 from tests.chaos.faults import FAULTS, OPERATIONS
 from tests.chaos.operations import ROUTINES
 from tests.chaos.repository import BACKUP_FAULTS, LEFT_OUT
@@ -17,6 +17,7 @@ GROUPS = {
     "machine": list(FAULTS),
     "operations": [*OPERATIONS, *ROUTINES],
     "scenarios": [HOST_LOSS, *sorted(SCENARIOS, key=lambda kind: kind.name)],  # independent of the order of imports
+    "failovers": [kind for kind in SCENARIOS if kind.name in failovers.NAMES],
     "backups": list(BACKUP_FAULTS),
 }
 

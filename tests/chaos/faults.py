@@ -177,7 +177,9 @@ def host_stopped(field: Field, node: Node, pick: float) -> Iterator[None]:
 def parted(field: Field, node: Node, pick: float) -> Iterator[None]:
     """From all other nodes; its clients, on its own host and elsewhere, still reach it."""
     others = field.others(node)
-    yield from _deaf(field, [*((node.name, other) for other in others), *((other, node.name) for other in others)])
+    pairs = [*((node.name, other) for other in others), *((other, node.name) for other in others)]
+    with contextmanager(_deaf)(field, pairs), field.partitioned(node):
+        yield
 
 
 @fault("split", LONG)
@@ -208,7 +210,8 @@ def one_link_cut(field: Field, node: Node, pick: float) -> Iterator[None]:
 def unplugged(field: Field, node: Node, pick: float) -> Iterator[None]:
     """From everybody but the client on its own host."""
     field.network.unplug(node.name)
-    yield
+    with field.partitioned(node):
+        yield
     field.network.plug(node.name)
 
 

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from typing import TypeVar
@@ -18,6 +19,7 @@ from tests.harness.backups import up, with_backups
 from tests.harness.cluster import Cluster, view_of
 from tests.harness.consumers import release
 from tests.harness.disk import Disk
+from tests.harness.installation import UNDER_TEST, Installation
 from tests.harness.network import CLIENT, Network
 from tests.harness.node import Document, Node
 from tests.harness.processes import send
@@ -52,6 +54,15 @@ SLOW_TO_CLEAR_S = {
 }
 
 
+@dataclass(frozen=True, slots=True)
+class Partition:
+    """A time in which a member could reach no other member."""
+
+    member: str
+    begun_s: float
+    ended_s: float
+
+
 class Field:
     """A context; leaving it ends everything."""
 
@@ -64,10 +75,13 @@ class Field:
         foreign_clients: bool = False,
         backups: bool = False,
         major: int = 0,
+        installation: Installation = UNDER_TEST,
     ) -> None:
         """`witness` makes the last node one. `foreign_clients` lets FOREIGN_ROLE replicate to the clients' host."""
         self.network = Network(size, name="chaos")
         self.cluster = Cluster(network=self.network, roles={f"n{size}": "witness"} if witness else {}, on_disk=True)
+        for node in self.cluster:
+            node.installation = installation
         self._foreign_clients = foreign_clients
         self._backups = backups
         self.binaries = release(major) if major else find()
@@ -78,6 +92,7 @@ class Field:
         """the segments that were seen in pgBackRest's spool; a sample"""
         self.filled: set[Node] = set()
         """the nodes whose disk has been full"""
+        self.partitions: list[Partition] = []
         self.config_version = 0
         """of the cluster configuration at the start of the round"""
         self.disks: dict[str, Disk] = {}
@@ -177,6 +192,13 @@ class Field:
         others = rng.sample(self.others(node), len(self.cluster.nodes) - 1)
         count = rng.randrange(len(others))
         return [node.name, *others[:count]], others[count:]
+
+    @contextmanager
+    def partitioned(self, node: Node) -> Iterator[None]:
+        """Record that the node can reach no other member while the context is open."""
+        begun_s = time.monotonic()
+        yield
+        self.partitions.append(Partition(node.name, begun_s, time.monotonic()))
 
     # Whoever mends it
 

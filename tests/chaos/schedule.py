@@ -1,7 +1,7 @@
 """Which faults strike when: chosen by the seed alone, so that one seed is one schedule. Pure."""
 
 import itertools
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 
@@ -87,10 +87,10 @@ def with_extras(random_rounds: Iterator[Round], seed: int, shares: Mapping[Fault
         yield replace(round_, strikes=tuple(sorted(strikes, key=lambda strike: strike.at_s)))
 
 
-def once_each(seed: int, kinds: Sequence[FaultKind], loss: FaultKind) -> list[Round]:
+def once_each(seed: int, kinds: Iterable[FaultKind], loss: FaultKind) -> Iterator[Round]:
     """Give each kind one round. A latent fault is always followed by the loss of the primary."""
     rng, of_primary = Random(f"once {seed}"), replace(loss, targets=("primary",))
-    return [_staged(rng, number, [kind, of_primary] if kind.latent else [kind]) for number, kind in enumerate(kinds)]
+    return (_staged(rng, number, [kind, of_primary] if kind.latent else [kind]) for number, kind in enumerate(kinds))
 
 
 def _staged(rng: Random, number: int, kinds: Sequence[FaultKind]) -> Round:

@@ -1,4 +1,4 @@
-"""The clients' tables, a schema for each segment of a run, and every statement that is sent to them.
+"""The clients' tables, a schema for each segment of a run, and the statements of the ledger's clients.
 
 Each operation is one statement and so one transaction: what came of it is what came of its commit.
 """
@@ -11,7 +11,7 @@ from tests.harness.node import Node
 
 _WHO = "current_setting('cluster_name')"
 _TIMELINE = "('x' || substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8))::bit(32)::integer"
-NAMES = ("inserts", "transfers", "bank", "lists")
+NAMES = ("inserts", "transfers", "bank", "lists", "history")
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +27,7 @@ class Tables:
             CREATE TABLE {self.schema}.bank (
                 account integer PRIMARY KEY, balance bigint NOT NULL CHECK (balance >= 0));
             CREATE TABLE {self.schema}.lists (key text PRIMARY KEY, items bigint[] NOT NULL);
+            CREATE TABLE {self.schema}.history (key integer PRIMARY KEY, items bigint[] NOT NULL);
             INSERT INTO {self.schema}.bank SELECT generate_series(0, {ACCOUNTS - 1}), {BALANCE};
         """
 

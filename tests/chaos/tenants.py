@@ -5,7 +5,7 @@ Each transaction also checks that its backend has no session state but the clien
 
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from random import Random
 
@@ -24,6 +24,7 @@ from tests.chaos.state_checks import (
     check_session,
 )
 from tests.chaos.tables import Tables
+from tests.harness.network import CLIENT
 from tests.harness.router import Router, current_pgbouncer
 
 ROLES = ("tenant_a", "tenant_b", "tenant_c")
@@ -145,14 +146,16 @@ def settings_of(name: str, number: int) -> dict[str, str]:
 
 
 @contextmanager
-def routed(field: Field) -> Iterator[Router]:
-    """Run a router on the clients' host, and create the roles that its clients switch to."""
+def routed(field: Field) -> Iterator[dict[str, Router]]:
+    """Run a router on the clients' host and on each data node's, and create the roles that tenants switch to."""
     primary = field.cluster.primary()
     for role in ROLES:
         primary.order(f"CREATE ROLE {role} IN ROLE pg_read_all_data, pg_write_all_data ROLE app")
         primary.order(f"GRANT TEMPORARY ON DATABASE app TO {role}")
-    with Router(field.cluster, network=field.network, pgbouncer=current_pgbouncer()) as router:
-        yield router
+    router = partial(Router, field.cluster, network=field.network, pgbouncer=current_pgbouncer())
+    hosts = (CLIENT, *(node.name for node in field.cluster.data()))
+    with ExitStack() as stack:
+        yield {host: stack.enter_context(router(host=host)) for host in hosts}
 
 
 def tenants(router: Router, tables: Tables, lists: Lists, rng: Random, tally: SessionTally) -> list[Role]:

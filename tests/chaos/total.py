@@ -13,6 +13,7 @@ CORE = (
     *("raft", "appliance/ha", "appliance/cluster", "appliance/node", "appliance/postgres"),
     *("appliance/guard", "appliance/config", "appliance/features"),
     *("tests/chaos/checks.py", "tests/chaos/restore_checks.py", "tests/chaos/state_checks.py"),
+    "tests/chaos/history_checks.py",
 )
 """What a run is evidence of, and by what: one before its last change counts no more."""
 

@@ -40,7 +40,7 @@ def address(node):
 
 
 class Router:
-    def __init__(self, cluster, *options, network=None, token=None, pgbouncer=None, installation=None):
+    def __init__(self, cluster, *options, network=None, host=CLIENT, token=None, pgbouncer=None, installation=None):
         pgbouncer = pgbouncer or str(stable_pgbouncer())
         node = cluster.primary()
         node.sql(TABLE)
@@ -48,8 +48,9 @@ class Router:
         self.directory.mkdir()
         give(self.directory)
         self.token, self.password = token or invite(node), node.password()
-        self.enter = network.enter() if network else lambda: None
+        self.enter = network.enter(host) if network else lambda: None
         self.network = network
+        self.host = host
         self.installation = installation or node.installation
         self._options = ["--listen", f"127.0.0.1:{self.port}", "--pgbouncer", pgbouncer, *options]
 
@@ -65,7 +66,7 @@ class Router:
             print(self.log()[-12000:])
 
     def launch(self, *words):
-        there = ["nsenter", f"--net=/run/netns/{self.network.namespace(CLIENT)}"] if self.network else []
+        there = ["nsenter", f"--net=/run/netns/{self.network.namespace(self.host)}"] if self.network else []
         argv = [*there, *self.installation.command, "router", "run", "--dir", self.directory, *self._options, *words]
         with (self.directory / "log").open("ab") as log:
             return subprocess.Popen(
@@ -109,7 +110,7 @@ class Router:
         def work():
             return closing(psycopg.connect(self.dsn(name), autocommit=True, prepare_threshold=None))
 
-        return self.network.at(CLIENT, work) if self.network else work()
+        return self.network.at(self.host, work) if self.network else work()
 
     def server(self, name="writes"):
         with suppress(psycopg.OperationalError), self.connect(name) as connection:

@@ -38,6 +38,7 @@ def test_nothing_acknowledged_is_lost_under_random_faults(plan):
     tally = campaign.tally
     assert tally.lost == 0 or campaign.plan.mode == "off"
     assert tally.outcomes["acknowledged"] > 100 * tally.rounds
+    assert tally.history.acknowledged["direct-writer"] > 5 * tally.rounds
     assert len({kind.name for kind in FAULTS} & set(tally.struck)) >= 5, f"hardly a fault struck: {tally.struck}"
 
 

@@ -17,7 +17,8 @@ from tests.chaos.repository import LEFT_OUT
 from tests.chaos.schedule import rounds
 from tests.chaos.tolerance import HOST_LOSS, Claims, HostLoss
 
-KINDS = [kind for kinds in GROUPS.values() for kind in kinds]
+KINDS = [kind for group, kinds in GROUPS.items() if group != "failovers" for kind in kinds]
+"""The group `failovers` repeats some of the scenarios."""
 
 
 def schedule(count, mode="quorum", **more):
@@ -66,6 +67,15 @@ def test_chosen_faults_run_once_each_and_a_latent_one_loses_the_primary():
     paused, reverted = schedule(9, only=("replay-paused", "host reverted"))
     assert [(s.kind, s.target) for s in paused.strikes] == [("replay paused", "standby"), (HOST_LOSS.name, "primary")]
     assert [strike.kind for strike in reverted.strikes] == ["host reverted"]
+
+
+def test_chosen_faults_repeat_if_the_run_has_a_duration():
+    planned = islice(Plan(4, 3, "quorum", limit_s=60, only=("failovers",)).schedule(), 6)
+    strikes = [(strike.kind, strike.target) for round_ in planned for strike in round_.strikes]
+    assert (
+        strikes
+        == [("primary partitioned", "primary"), ("primary frozen", "primary"), ("manual failover", "primary")] * 2
+    )
 
 
 @pytest.mark.parametrize(("name", "error"), [("typo", "unknown fault"), ("host-reverted", "needs synchronous")])
