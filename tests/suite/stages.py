@@ -73,7 +73,7 @@ _SERIAL = ("-n", "0")
 _RULES = ("unit/cluster", "unit/ha", "unit/raft/consensus")
 _OPERATIONS = ("nodes/test_killed_operations.py",)
 _PLAYBOOKS = ("lab/test_files.py", "lab/test_monitoring_files.py", "lab/test_secrets.py", "lab/test_installs.py")
-_CHAOS = ("nodes/test_load.py", "netns/test_chaos.py")
+_CHAOS = ("nodes/test_load.py", "netns/test_chaos.py", "netns/test_history.py")
 
 STAGES = (
     Stage(
