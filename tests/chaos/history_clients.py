@@ -26,6 +26,7 @@ from tests.harness.router import Router
 ACTIVE_LISTS = 4
 APPENDS_PER_LIST = 32
 MOST_STEPS = 4
+APPEND_SHARE = 0.3
 PAUSE_S = 0.1
 """A window of stale reads must be about this long to be found."""
 REMOTE_PAUSE_S = 0.25
@@ -49,10 +50,16 @@ class Workload:
         self._room = dict.fromkeys(self._keys, APPENDS_PER_LIST)
         """by active key, the appends that are left"""
 
-    def transactions(self, append_share: float) -> Iterator[tuple[Step, ...]]:
+    def transactions(self, *, writes: bool) -> Iterator[tuple[Step, ...]]:
+        """Yield random transactions.
+
+        Each one of a writer has an append. Otherwise a `LocalWriter` could read from a standby that was promoted
+        with pg_ctl, which acknowledges no write but answers reads until its node stops it.
+        """
         while True:
             with self._lock:
-                steps = [self._step(append_share) for _ in range(self._rng.randint(1, MOST_STEPS))]
+                more = [writes and self._rng.random() < APPEND_SHARE for _ in range(self._rng.randrange(MOST_STEPS))]
+                steps = [self._step(appends=appends) for appends in (*more, writes)]
             # Locks in the order of the keys prevent deadlocks, each of which would stop the writers for a second.
             yield tuple(sorted(steps, key=lambda step: step.key))
 
@@ -65,9 +72,9 @@ class Workload:
             next(_processes), begun_s, time.monotonic(), Outcome.ACKNOWLEDGED, steps, "final", server=primary.name
         )
 
-    def _step(self, append_share: float) -> Step:
+    def _step(self, *, appends: bool) -> Step:
         key = self._rng.choice(list(self._room))
-        if self._rng.random() >= append_share:
+        if not appends:
             return Read(key)
         self._room[key] -= 1
         if self._room[key] == 0:
@@ -170,23 +177,23 @@ def history_roles(field: Field, workload: Workload, routers: Mapping[str, Router
     Some only read, because a partitioned primary blocks every writer in its commit.
     """
 
-    def role(name: str, host: str, dsn: str, append_share: float, pause_s: float, kind: type = HistoryClient) -> Role:
+    def role(name: str, host: str, dsn: str, pause_s: float, kind: type = HistoryClient) -> Role:
         client = partial(kind, tables=workload.tables, host=host)
-        requests = workload.transactions(append_share)
+        requests = workload.transactions(writes=name.endswith("writer"))
         return Role(f"{name}@{host}", dsn, requests, pause_s, field.network.enter(host), again_s=1.0, client=client)
 
     everywhere = field.cluster.dsn(field.cluster.data())
     roles = [
-        role("direct-writer", CLIENT, everywhere, 0.5, PAUSE_S),
-        role("direct-reader", CLIENT, everywhere, 0, REMOTE_PAUSE_S),
+        role("direct-writer", CLIENT, everywhere, PAUSE_S),
+        role("direct-reader", CLIENT, everywhere, REMOTE_PAUSE_S),
     ]
     for node in field.cluster.data():
         local = make_conninfo(field.cluster.dsn([node]), target_session_attrs="any")
-        roles.append(role("direct-writer", node.name, local, 0.5, PAUSE_S, LocalWriter))
-        roles.append(role("direct-reader", node.name, everywhere, 0, PAUSE_S))
-        roles.append(role("direct-idler", node.name, everywhere, 0, IDLE_S))
+        roles.append(role("direct-writer", node.name, local, PAUSE_S, LocalWriter))
+        roles.append(role("direct-reader", node.name, everywhere, PAUSE_S))
+        roles.append(role("direct-idler", node.name, everywhere, IDLE_S))
     for host, router in routers.items():
         for route, port in (("pooled", "writes"), ("session", "sessions")):
-            roles.append(role(f"{route}-writer", host, router.dsn(port), 0.5, 2 * REMOTE_PAUSE_S))
-            roles.append(role(f"{route}-reader", host, router.dsn(port), 0, REMOTE_PAUSE_S))
+            roles.append(role(f"{route}-writer", host, router.dsn(port), 2 * REMOTE_PAUSE_S))
+            roles.append(role(f"{route}-reader", host, router.dsn(port), REMOTE_PAUSE_S))
     return roles

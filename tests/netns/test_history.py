@@ -65,8 +65,10 @@ def test_the_stale_answers_of_a_standby_are_recorded_although_it_refuses_seriali
         standby.order("SELECT pg_wal_replay_pause()")
         misrouted = make_conninfo(field.cluster.dsn([standby]), target_session_attrs="any")
         roles = [
-            Role("writer", field.cluster.dsn([primary]), workload.transactions(1), 0.05, enter, client=client),
-            Role("reader", misrouted, workload.transactions(0), 0.05, enter, client=client),
+            Role(
+                "writer", field.cluster.dsn([primary]), workload.transactions(writes=True), 0.05, enter, client=client
+            ),
+            Role("reader", misrouted, workload.transactions(writes=False), 0.05, enter, client=client),
         ]
         with Clients(roles, tmp_path / "history", enter) as clients:
             writer, reader = clients.clients
