@@ -5,3 +5,5 @@
 
 - name: Add the new hosts to the cluster
   ansible.builtin.import_playbook: site.yml
+  vars:
+    _appliance_adds_members: true # the cluster configuration stays as it is

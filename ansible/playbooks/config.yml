@@ -13,7 +13,9 @@
       pg_appliance.cluster.config:
         node_file: "{{ _appliance_file }}"
         settings: "{{ _appliance_config | combine(_appliance_router_hba, recursive=true) }}"
+        overwrite: "{{ appliance_config_overwrite }}"
       register: document
+      when: not _appliance_adds_members | d(false)
 
     - name: Find settings that need a restart
       when: document is changed and not ansible_check_mode

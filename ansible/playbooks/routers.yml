@@ -21,6 +21,7 @@
       pg_appliance.cluster.config:
         node_file: "{{ _appliance_file }}"
         settings: "{{ _appliance_router_hba }}"
+        overwrite: "{{ appliance_config_overwrite }}"
       when: _appliance_router_hba | length > 0 and inventory_hostname == _appliance_play_members[0]
 
 - name: Install, upgrade or remove the routers

@@ -116,6 +116,15 @@ def load(monkeypatch):
     return lambda name: importlib.import_module(f"ansible_collections.pg_appliance.cluster.plugins.modules.{name}")
 
 
+def versions(*changes, first=1):
+    """Return a history of the configuration, newest first, from pairs of a reason and a document."""
+    numbered = enumerate(changes, first)
+    return [
+        {"version": number, "reason": reason, "document": document, "requester": "anna", "at": "noon"}
+        for number, (reason, document) in reversed(list(numbered))
+    ]
+
+
 def view(seen):
     return to_json(cluster_view(seen, TAKEN_S))
 
@@ -136,6 +145,7 @@ def test_the_config_module_never_sends_standby_cluster(load, monkeypatch, stored
     monkeypatch.setattr(config, "Discreet", Mock(return_value=module))
     monkeypatch.setattr(config.cli, "run", Mock(return_value=(0, {"document": stored}, "")))
     monkeypatch.setattr(config.cli, "change", change)
+    monkeypatch.setattr(config.owners, "history", lambda _: versions(("bootstrap", stored)))
     config.main()
     assert (json.loads(change.call_args.kwargs["data"]), module.warn.called) == ({"ttl": "9s"}, warns)
 
@@ -152,6 +162,35 @@ def test_the_config_module_does_not_repeat_a_drop(load, monkeypatch, last_run, e
     monkeypatch.setattr(config.cli, "run", Mock(side_effect=[(0, versions, ""), (0, plan, "")]))
     config.refuse_stale_drops(module, settings)
     assert module.fail_json.called == fails
+
+
+@pytest.mark.parametrize(
+    ("changes", "first", "setter"),
+    [
+        ([("bootstrap", "4MB")], 1, None),
+        ([("bootstrap", "4MB"), ("ansible", "5MB"), ("other key", "5MB")], 1, None),
+        ([("bootstrap", "8MB"), ("incident", "64MB"), ("ansible", "64MB")], 1, "anna at noon in version 2: incident"),
+        ([("bootstrap", "8MB"), ("reset", None)], 1, "anna at noon in version 2: reset"),
+        ([("bootstrap", "8MB"), ("incident", "64MB"), ("ansible", "4MB")], 1, None),
+        ([("other key", "64MB")], 30, "before version 31"),
+        ([("other key", None)], 30, None),
+    ],
+)
+def test_a_playbook_does_not_undo_an_operators_change(load, monkeypatch, changes, first, setter):
+    def document(value):
+        return {"postgresql": {"parameters": {"work_mem": value}}} if value else {}
+
+    owners, key = load("config").owners, "postgresql.parameters.work_mem"
+    kept = versions(*((reason, document(value)) for reason, value in changes), first=first)
+    monkeypatch.setattr(owners, "history", lambda _: kept)
+    refusing, overwriting = Mock(params={"overwrite": []}), Mock(params={"overwrite": [key]})
+    for module in (refusing, overwriting):
+        owners.refuse_undoing(module, document("8MB"))
+
+    assert (refusing.fail_json.called, overwriting.fail_json.called) == (setter is not None, False)
+    if setter is not None:
+        message = refusing.fail_json.call_args.kwargs["msg"]
+        assert all(part in message for part in (key, changes[-1][1] or "not set", '"8MB" in the inventory', setter))
 
 
 def test_the_config_module_sees_each_declaration_until_it_is_stored(load):
@@ -285,6 +324,7 @@ def test_a_standby_site_enables_backups_without_waiting_for_one(load, monkeypatc
     monkeypatch.setattr(plugin, "AnsibleModule", Mock(return_value=module))
     monkeypatch.setattr(plugin.cli, "run", Mock(return_value=(0, seen, "")))
     monkeypatch.setattr(plugin.cli, "change", change)
+    monkeypatch.setattr(plugin.owners, "history", lambda _: versions(("bootstrap", {})))
     with pytest.raises(SystemExit):
         plugin.main()
     assert [call.args[1] for call in change.call_args_list] == commands
@@ -309,6 +349,7 @@ def test_the_backup_module_waits_for_the_second_repository(load, monkeypatch, se
     monkeypatch.setattr(plugin.time, "sleep", lambda _: backup.update(second={"windows": [1]}))
     monkeypatch.setattr(plugin.cli, "run", Mock(return_value=(0, seen, "")))
     monkeypatch.setattr(plugin.cli, "change", change)
+    monkeypatch.setattr(plugin.owners, "history", lambda _: versions(("bootstrap", {})))
     with pytest.raises(SystemExit):
         plugin.main()
     sent = [" ".join(call.args[1:]).partition(" --reason")[0] for call in change.call_args_list]

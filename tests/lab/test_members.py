@@ -30,6 +30,8 @@ def test_a_fourth_node_is_added_and_removed_as_the_primary(lab):
 @pytest.mark.parametrize("removed", [False, True], ids=["in its place", "after its removal"])
 def test_a_dead_host_is_replaced(lab, removed):
     dead = lab.hosts["n1"]
+    lab.healthy().run("appliance config set postgresql.parameters.work_mem=64MB --yes")
+    inventory = ("-e", '{"appliance_config": {"postgresql": {"parameters": {"work_mem": "8MB"}}}}')
     with writing(lab, pooled(lab)[1:], may_fail=True):
         dead.cut_power()
         if removed:
@@ -37,6 +39,8 @@ def test_a_dead_host_is_replaced(lab, removed):
             assert "n1" not in lab.hosts["n2"].view()["raft"]["members"]
         dead.replace_disks()
         dead.boot()
-        lab.play("add_node")
+        lab.play("add_node", *inventory)
         lab.play("switchover", "-e", "appliance_to=n1")
+    assert "64MB" in dead.run("appliance config show")
+    assert "in the inventory" in lab.play("config", *inventory, fails=True).said
     assert (lab.healthy(), voters(lab)) == (dead, {"n1", "n2", "n3"})

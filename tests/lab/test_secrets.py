@@ -26,6 +26,8 @@ case "$*" in
 esac
 case "$*" in
 *status*) cat "$0.status" ;;
+*owned*history*) cat "$0.owned" ;;
+*history*) cat "$0.history" ;;
 *refused*apply*) cat "$0.error" >&2; exit 4 ;;
 *) cat "$0.config" ;;
 esac
@@ -87,9 +89,13 @@ def install(home):
         "drift": [{"name": "archive_command", "value": SECRET}],
     }
     command = settings("22")["postgresql"]["parameters"]["archive_command"]
+    first = {"version": 1, "reason": "bootstrap"}
+    by_hand = {"version": 2, "reason": "", "requester": "anna", "at": "noon"}
     files = {
         "cli": PROGRAM,
         "cli.config": json.dumps({"document": settings("11")}),
+        "cli.history": json.dumps([first | {"document": settings("11")}]),
+        "cli.owned": json.dumps([by_hand | {"document": settings("11")}, first | {"document": {}}]),
         "cli.status": json.dumps({"quorum": True, "members": [member], "raft": {"members": []}}),
         "cli.error": f"  postgresql.parameters.app.jwt: {SECRET}1 -> {SECRET}2\ninvalid value {command!r}",
         "node.yml": f"webhooks: {{urls: ['https://localhost/{SECRET}']}}",
@@ -113,6 +119,7 @@ def test_no_secret_reaches_the_output_or_the_hosts_log(tmp_path, program):
     tasks = [
         {config: given},
         {config: {**given, "node_file": "/refused"}, "ignore_errors": True},
+        {config: {**given, "node_file": "/owned"}, "ignore_errors": True},
         {config: {**given, "misspelled": 1}, "ignore_errors": True},
         {"pg_appliance.cluster.operation": {"argv": ["config", "set", "{{ setting }}", "--set={{ setting }}"]}},
         {"pg_appliance.cluster.status": {}},
@@ -134,6 +141,6 @@ def test_no_secret_reaches_the_output_or_the_hosts_log(tmp_path, program):
     output = run(tmp_path, tmp_path, f"{program} -i hosts.yml -c local --diff -vvv play.yml", **options)
     log = (tmp_path / "syslog").read_text()
     assert [line for line in (output + log).splitlines() if SECRET in line] == []
-    expected = ("11MB", "22MB", "invalid value", "misspelled", "ignored=2")
+    expected = ("11MB", "22MB", "invalid value", "set by anna", "misspelled", "ignored=3")
     assert [text for text in expected if text not in output] == [], output[-6000:]
     assert "22MB" in log

@@ -11,4 +11,5 @@
         node_file: "{{ _appliance_file }}"
         second: "{{ _appliance_second_enabled }}"
         timeout: "{{ appliance_timeout }}"
-      when: _appliance_backup_enabled and appliance_guard | bool
+        overwrite: "{{ appliance_config_overwrite }}"
+      when: _appliance_backup_enabled and appliance_guard | bool and not _appliance_adds_members | d(false)

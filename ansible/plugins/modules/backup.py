@@ -20,12 +20,17 @@ options:
     description: Seconds to wait for the restart, and for the first backup. 0 waits for as long as they run.
     type: int
     default: 0
+  overwrite:
+    description: The dotted keys whose values may be replaced, whoever has set them.
+    type: list
+    elements: str
+    default: []
 """
 
 import time
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
+from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli, owners
 
 IDLE_LIMIT_S = 120
 """The cluster starts the first backup by itself, within seconds."""
@@ -53,6 +58,7 @@ def ready(view, *, second=False):
 
 
 def enable(module):
+    owners.refuse_undoing(module, {"backup": {"enabled": True}})
     cli.wait_for_backup_format(module)
     cli.change(module, "config", "set", "backup.enabled=true", "--reason=ansible")
 
@@ -61,6 +67,7 @@ def enable_second(module, view):
     """Enable the second repository if it is wanted. Return if changed."""
     if not module.params["second"] or repository(view, second=True):
         return False
+    owners.refuse_undoing(module, {"backup": {"second": True}})
     if not module.check_mode:
         cli.wait_for_backup_format(module, cli.SECOND_REPOSITORY_FORMAT)
         cli.change(module, "config", "set", "backup.second=true", "--reason=ansible")
@@ -116,7 +123,7 @@ def first_backup(module, limit_s, *, second=False):
 
 def main():
     options = {"second": {"type": "bool", "default": False}, "timeout": {"type": "int", "default": 0}}
-    module = AnsibleModule({**cli.OPTIONS, **options}, supports_check_mode=True)
+    module = AnsibleModule({**cli.OPTIONS, **owners.OPTIONS, **options}, supports_check_mode=True)
     view = status(module)
     if view.get("standby") and view.get("site"):
         module.exit_json(changed=prepare_standby_site(module, view))

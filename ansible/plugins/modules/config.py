@@ -5,6 +5,7 @@ description:
   - Other settings stay unchanged, and null resets a setting. In check mode every member validates them.
   - The section C(standby_cluster) is never changed, because that could demote or promote the cluster.
   - It fails instead of dropping an object for an C(absent) entry that was meant for an earlier one.
+  - It fails instead of undoing a change that no playbook has made.
 author: The pg-appliance authors
 options:
   node_file:
@@ -15,33 +16,21 @@ options:
     description: Nested like the cluster configuration. Secrets, commands and custom parameters are hidden.
     type: dict
     required: true
+  overwrite:
+    description: The dotted keys whose values may be replaced, whoever has set them.
+    type: list
+    elements: str
+    default: []
 """
 
 import json
 import shlex
 
-from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
+from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli, owners
 from ansible_collections.pg_appliance.cluster.plugins.module_utils.discreet import Discreet
+from ansible_collections.pg_appliance.cluster.plugins.module_utils.owners import REASON, differences
 
 SOURCE = "standby_cluster"
-REASON = "ansible"
-
-
-def differences(document, patch, above=""):
-    """Yield the dotted key, current value and requested value of each setting that differs."""
-    declared = above.startswith(("roles.", "databases."))
-    if declared and isinstance(document, list):
-        document = {name: {} for name in document}
-    if declared and isinstance(document, dict) and document.get("absent") is True:
-        patch = {"absent": None, **patch}  # declaring it again withdraws the drop
-    for key, wanted in patch.items():
-        present = document.get(key) if isinstance(document, dict) else None
-        if declared and isinstance(wanted, (int, float)) and present == str(wanted):  # a version is stored as text
-            continue
-        if isinstance(wanted, dict) and not (declared and not wanted and present is None):
-            yield from differences(present, wanted, f"{above}{key}.")
-        elif present != wanted:
-            yield f"{above}{key}", present, wanted
 
 
 def role_warning(document, settings):
@@ -69,10 +58,7 @@ def stale_drops(settings, versions):
 
 
 def refuse_stale_drops(module, settings):
-    code, versions, stderr = cli.run(module, "config", "history")
-    if code != 0:
-        module.fail_json(msg=stderr, rc=code)
-    if not (stale := stale_drops(settings, versions)):
+    if not (stale := stale_drops(settings, owners.history(module))):
         return
     code, plan, stderr = cli.run(module, "config", "apply", "-", "--dry-run", data=json.dumps(settings))
     if code != 0:
@@ -85,7 +71,8 @@ def refuse_stale_drops(module, settings):
 
 
 def main():
-    module = Discreet({**cli.OPTIONS, "settings": {"type": "dict", "required": True}}, supports_check_mode=True)
+    options = {**cli.OPTIONS, **owners.OPTIONS, "settings": {"type": "dict", "required": True}}
+    module = Discreet(options, supports_check_mode=True)
     code, held, stderr = cli.run(module, "config", "show")
     if code != 0:
         module.fail_json(msg=stderr, rc=code)
@@ -95,6 +82,7 @@ def main():
     settings = {key: value for key, value in module.params["settings"].items() if key.partition(".")[0] != SOURCE}
     found = list(differences(held["document"], settings))
     if found:
+        owners.refuse_undoing(module, settings)
         if any(key.startswith(("backup.second", "backup.verify")) for key, _, _ in found):
             cli.wait_for_backup_format(module, cli.SECOND_REPOSITORY_FORMAT)
         elif settings.keys() & {"backup", "site_failover", "roles", "databases"}:

@@ -109,6 +109,7 @@ appliance_upgrade_extensions: false
 appliance_upgrade_allow_data_loss: false
 
 # Options for a single run
+appliance_config_overwrite: []
 appliance_guard: true
 appliance_guard_timeout: 30
 appliance_timeout: 0

@@ -45,6 +45,11 @@ argument_specs:
           is used only at bootstrap.
         type: dict
         default: {}
+      appliance_config_overwrite:
+        description: The dotted keys in which the inventory replaces a value that an operator has set with config set.
+        type: list
+        elements: str
+        default: []
       appliance_restart_pending:
         description: Run a rolling restart if a changed setting needs one. A single data node restarts in place.
         type: bool
