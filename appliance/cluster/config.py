@@ -177,9 +177,12 @@ class Policy:
     def ask_after_s(self) -> float:
         """Time since the last renewal at which a primary asks its synchronous standbys for confirmation (R16).
 
-        It is half the time until fencing starts, by which a Raft election has usually finished.
+        It is half the time until fencing starts, by which a Raft election has usually finished. It is earlier if the
+        read lease would end first (R9a).
         """
-        return 0.3 * self.ttl_s
+        if self.fencing == "lease":
+            return 0.3 * self.ttl_s
+        return min(0.3 * self.ttl_s, 0.75 * self.failure_timeout_s)
 
     @property
     def fence_below_s(self) -> float:

@@ -43,8 +43,9 @@ def grant(bench, value):
     bench.node("set_deadline", deadline=value and asdict(value))
 
 
-def connect(bench, user="postgres", name=""):
-    return psycopg.connect(host=str(bench.root), user=user, dbname="postgres", application_name=name, autocommit=True)
+def connect(bench, user="postgres", name="", **more):
+    target = {"host": str(bench.root), "user": user, "dbname": "postgres", "application_name": name}
+    return psycopg.connect(**target, **more, autocommit=True)
 
 
 def await_waiting(bench, count):
@@ -67,6 +68,8 @@ def test_every_kind_of_read_waits_and_then_succeeds(bench, ends):
         (connect(bench), copy_out, [("1",)]),
         (prepared, lambda client: client.execute("EXECUTE counted").fetchall(), [(1,)]),
         (connect(bench), lambda client: client.execute("UPDATE rows SET n = 2 WHERE false").rowcount, 0),
+        (connect(bench, name="appliance-inventory"), lambda client: client.execute("TABLE rows").fetchall(), [(1,)]),
+        (connect(bench, replication="database"), lambda client: client.pgconn.exec_(b"TABLE rows").ntuples, 1),
         (connect(bench, "app", "appliance"), lambda client: client.execute("TABLE rows").fetchall(), [(1,)]),
     ]
     grant(bench, deadline(-1))

@@ -127,15 +127,19 @@ read_lease_expired(void)
 static bool
 is_node_session(void)
 {
-	return MyBEEntry->st_clientaddr.addr.ss_family == AF_UNIX && strncmp(application_name, "appliance", 9) == 0 &&
-		superuser_arg(GetAuthenticatedUserId());
+	bool		has_own_name = strcmp(application_name, "appliance") == 0 || strcmp(application_name, "appliance_slots") == 0 ||
+		strncmp(application_name, "appliance ", 10) == 0 || strncmp(application_name, "appliance:", 10) == 0;
+
+	return has_own_name && MyBEEntry->st_clientaddr.addr.ss_family == AF_UNIX && superuser_arg(GetAuthenticatedUserId());
 }
 
 /* Call this after the snapshot is taken. If it returns, no other primary had been elected at that time. */
 static void
 await_read_lease(void)
 {
-	if (!reads_until_s || MyBackendType != B_BACKEND || !read_lease_expired() || is_node_session())
+	bool		has_client = MyBackendType == B_BACKEND || MyBackendType == B_WAL_SENDER;
+
+	if (!reads_until_s || !has_client || !read_lease_expired() || is_node_session())
 		return;
 	while (read_lease_expired())
 	{
@@ -167,13 +171,14 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only, ProcessUtilityCo
 		   QueryEnvironment *environment, DestReceiver *receiver, QueryCompletion *completion)
 {
 	TransactionStmt *statement = (TransactionStmt *) plan->utilityStmt;
+	bool		ends_prepared = IsA(statement, TransactionStmt) && !IsSubTransaction() &&
+		(statement->kind == TRANS_STMT_COMMIT_PREPARED || statement->kind == TRANS_STMT_ROLLBACK_PREPARED);
 
 	/* COPY reads without the executor. SET has no snapshot, but a ROLLBACK has that of the failed statement. */
-	if (ActiveSnapshotSet() && !IsA(statement, TransactionStmt))
+	if (ends_prepared || (ActiveSnapshotSet() && !IsA(statement, TransactionStmt)))
 		await_read_lease();
-	/* These two statements wait before their own transaction's callbacks run. */
-	if (IsA(statement, TransactionStmt) && !IsSubTransaction() &&
-		(statement->kind == TRANS_STMT_COMMIT_PREPARED || statement->kind == TRANS_STMT_ROLLBACK_PREPARED))
+	/* These two statements wait for the standbys before their own transaction's callbacks run. */
+	if (ends_prepared)
 		log_warnings();
 	next_utility_hook(plan, text, read_only, context, parameters, environment, receiver, completion);
 }

@@ -86,6 +86,8 @@ class View:
     """what its own PostgreSQL offers; None: not known yet"""
     lacks_module: bool = False
     """set only by a member of 0.6.0: it lacks the module, although `sessions` claims one"""
+    needs_primary: bool = False
+    """false in a standby cluster, whose write ports lead to the standby leader"""
 
 
 @frozen

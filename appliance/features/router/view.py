@@ -38,6 +38,7 @@ def view_of(present: CurrentStatus, drain: int, connections: int, before: View =
         elected=elected,
         primary="" if drain and elected else _primary(present),
         refuses_writes=primary is not None and primary.report.refuses_writes,
+        needs_primary=state.site is not None or state.standby is None,
         stale_s=None if drain or _would_end_pooling(present) else _stale_s(present, before.stale_s),
         hung=present.published.report.silent_s > _HUNG_S,
         drain=drain,

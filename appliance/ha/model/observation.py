@@ -502,6 +502,8 @@ class LeaseSeen:
     left_s: float
     adopted: bool = False
     """taken over from an earlier node process, and not renewed since"""
+    reads_too_long: bool = False
+    """the guard may still have a read lease that only an earlier synchronous set allowed (R9a)"""
 
 
 @frozen

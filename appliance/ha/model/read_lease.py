@@ -28,9 +28,14 @@ def trusted_s(grant_s: float | None, policy: Policy) -> float:
 
 
 def needs_own_vote(state: ClusterState) -> bool:
-    """Return whether only the primary has every commit, so that no election can succeed during its lease (R7)."""
-    _, k = synchronous.union(state.sync)
-    return k == 0
+    """Return whether no election can succeed during the lease (R7), even after the listed change is final."""
+    return all(listed.wanted.k == 0 for listed in state.sync)
+
+
+def promises_suffice(state: ClusterState, by: frozenset[str]) -> bool:
+    """Return whether every election needs one of these members (R16), even after the listed change is final."""
+    members, _ = synchronous.union(state.sync)
+    return members <= by
 
 
 def has_expired(now: Situation, no_grant_s: float) -> bool:

@@ -1,5 +1,7 @@
 """The holder's side of the lease (R3). It counts on this host's clock, from before the renewal was requested."""
 
+import math
+
 from appliance.cluster.config import Policy
 from appliance.frozen import frozen, replace
 from appliance.guard.client import Deadline, GuardStatus
@@ -14,16 +16,18 @@ class Lease:
     """CLOCK_BOOTTIME"""
     adopted: bool = False
     reads_until_s: float = 0.0
-    """the end of the read lease (R9a); not after `until_s`"""
-    needs_own_vote: bool = False
-    """no other member can be elected before `until_s`, so the read lease does not apply"""
+    """the end of the read lease (R9a)"""
+    unopposed_until_s: float = 0.0
+    """no other member can collect enough votes before this, so it extends the read lease"""
 
     def seen(self, now_s: float) -> LeaseSeen:
         return LeaseSeen(self.epoch, self.until_s - now_s, self.adopted)
 
-    def renewed(self, epoch: int, asked_s: float, policy: Policy, grant_s: float | None = None) -> "Lease":
+    def renewed(
+        self, epoch: int, asked_s: float, policy: Policy, grant_s: float | None = None, limit_s: float = math.inf
+    ) -> "Lease":
         """Return the lease after a request sent at `asked_s` was confirmed. It never shortens within an epoch."""
-        until_s = asked_s + policy.lease_s
+        until_s = min(asked_s + policy.lease_s, limit_s)
         reads_until_s = asked_s + read_lease.trusted_s(grant_s, policy)
         if epoch == self.epoch:
             until_s = max(self.until_s, until_s)
@@ -32,7 +36,7 @@ class Lease:
 
     def deadline(self, policy: Policy) -> Deadline:
         """Return when the guard must stop PostgreSQL: a safety margin before the lease expires (R4)."""
-        reads_until_s = self.until_s if self.needs_own_vote else self.reads_until_s
+        reads_until_s = min(self.until_s, max(self.reads_until_s, self.unopposed_until_s))
         return Deadline(self.epoch, self.until_s - policy.guard_margin_s, policy.guard_margin_s / 2, reads_until_s)
 
 

@@ -13,7 +13,7 @@ from appliance.guard.client import SILENCE_LIMIT_S, Exited, Fenced, GuardClient,
 from appliance.guard.connection import GuardError
 from appliance.ha.model import read_lease
 from appliance.ha.model.observation import LeaseSeen
-from appliance.node.agent.failsafe import Failsafe
+from appliance.node.agent.failsafe import Failsafe, Vouched
 from appliance.node.agent.lease import NO_LEASE, Lease, adopted
 from appliance.node.agent.reporter import Confirmed, Reporter
 from appliance.node.runtime.event_log import EventLog
@@ -42,11 +42,15 @@ class LeaseKeeper:
         self.lease: Lease = NO_LEASE
         self.vouched_by: frozenset[str] | None = None
         """the members whose failsafe confirmation extends the lease (R16); None if the Raft leader confirms it"""
+        self._promised: Vouched | None = None
+        """the last failsafe confirmation; unlike `vouched_by`, it outlasts a renewal"""
+        self._must_arm = True
+        """the guard may have a longer read lease than `lease`"""
         self.guard_status: GuardStatus | None = None
         """as of the last poll; None if the guard does not respond"""
 
     def seen(self, now_s: float) -> LeaseSeen | None:
-        return self.lease.seen(now_s) if self.lease.epoch else None
+        return replace(self.lease.seen(now_s), reads_too_long=self._must_arm) if self.lease.epoch else None
 
     def find_guard(self) -> None:
         """Connect to the guard, or start one. Replace a hung guard that an earlier node process left behind."""
@@ -90,13 +94,21 @@ class LeaseKeeper:
             self._end_silent_guard()
 
     def follow_sync(self, state: ClusterState, policy: Policy) -> None:
-        """Shorten the read lease before a first synchronous standby lets an election end the lease early (R9a)."""
-        needs_own_vote = read_lease.needs_own_vote(state)
-        if needs_own_vote == self.lease.needs_own_vote:
-            return
-        self.lease = replace(self.lease, needs_own_vote=needs_own_vote)
-        if not self.lease.adopted:  # that one lacks the read lease, and ends a margin early
+        """Extend the read lease while the synchronous standbys rule out an election, and shorten it again (R9a)."""
+        until_s = self._unopposed_until_s(state, policy)
+        if until_s != self.lease.unopposed_until_s:
+            self.lease = replace(self.lease, unopposed_until_s=until_s)
+            self._must_arm = True
+        if self._must_arm and not self.lease.adopted:  # that one lacks the read lease, and ends a margin early
             self._arm(policy)
+
+    def _unopposed_until_s(self, state: ClusterState, policy: Policy) -> float:
+        if read_lease.needs_own_vote(state):
+            return math.inf
+        promised, held = self._promised, state.appointment
+        if promised is None or held is None or promised.epoch != held.epoch:
+            return 0.0
+        return promised.asked_s + policy.lease_s if read_lease.promises_suffice(state, promised.by) else 0.0
 
     def hear_leader(self, policy: Policy) -> Confirmed | None:
         """Return the Raft leader's response, if one has arrived. Apply its renewal before any decision is made."""
@@ -113,7 +125,8 @@ class LeaseKeeper:
         if vouched.by != self.vouched_by:
             self._events.emit("lease.vouched", "warning", epoch=vouched.epoch, by=sorted(vouched.by))
         self.vouched_by = vouched.by
-        self._extend(vouched.epoch, vouched.asked_s, policy, grant_s=None)
+        self._promised = vouched
+        self._extend(vouched.epoch, vouched.asked_s, policy, grant_s=0.0)
 
     def _renew(self, confirmed: Confirmed, policy: Policy) -> None:
         """Extend the lease from the time just before the renewal was requested, and update the guard (R3)."""
@@ -127,20 +140,22 @@ class LeaseKeeper:
 
     def _extend(self, epoch: int, asked_s: float, policy: Policy, grant_s: float | None) -> None:
         limit_s = self._limit_s()
-        if limit_s <= max(asked_s, self.lease.until_s if epoch == self.lease.epoch else 0.0):
-            return
-        self.lease = self.lease.renewed(epoch, min(asked_s, limit_s - policy.lease_s), policy, grant_s)
-        self._arm(policy)
+        if limit_s > asked_s:
+            self.lease = self.lease.renewed(epoch, asked_s, policy, grant_s, limit_s)
+            self._arm(policy)
 
     def _arm(self, policy: Policy) -> None:
         """Move the guard's deadline, if it has one of this epoch."""
         status = self.guard_status
-        if status is None or status.postmaster is None or status.deadline_epoch != self.lease.epoch:
+        if status is None:
             return
         try:
-            self._guard.set_deadline(self.lease.deadline(policy))
+            if status.postmaster is not None and status.deadline_epoch == self.lease.epoch:
+                self._guard.set_deadline(self.lease.deadline(policy))
         except GuardError as error:
             self._events.emit("guard.lost", "error", error=str(error))
+        else:
+            self._must_arm = False
 
     def _end_silent_guard(self) -> None:
         """Kill an unresponsive guard, which could not fence a primary (R4). The next poll starts another."""

@@ -113,9 +113,9 @@ class ControlLoop:
         """Bring the lease up to date first, so that no rule decides by an outdated one."""
         self.guard.watchdog = watchdog.asked(self.config, policy)  # sent to the guard with each deadline
         self.keeper.hear_guard()
-        self.keeper.follow_sync(state, policy)
         self.keeper.hear_leader(policy)
         self.keeper.hear_members(policy)  # the failsafe's promises
+        self.keeper.follow_sync(state, policy)
         seen = self.observe_host(state, policy)
         self._log_crash(seen)
         self.failsafe.settle(state, seen, policy)  # may store a promise in the notes

@@ -93,6 +93,11 @@ class LeaseLedger:
         with self._lock:
             self._deposing.get(epoch, set()).discard(token)
 
+    def cease_all(self) -> None:
+        """Resume confirming, because the log shows that no proposal so far has taken effect."""
+        with self._lock:
+            self._deposing = {}
+
     def confirmed_s(self, term: int, epoch: int) -> float | None:
         with self._lock:
             return self._confirmed_s.get(epoch) if term == self._term else None
@@ -175,6 +180,8 @@ class Coordinator:
         self._proposed: Future[Outcome] | None = None
         self._said = ""
         self._settled_index = 0
+        self._last_was_logged = False
+        """then every earlier proposal is decided too, even one whose outcome was unknown"""
         self._again_s = 0.0
         self.silence_left_s = math.inf
         """seconds until a primary that does not renew reaches its next timeout; the loop must run by then"""
@@ -273,6 +280,8 @@ class Coordinator:
             return self._said
         situation = self._situation(view, consensus, policy, view.leading_since_s)
         if view.state.lease is LeaseStatus.HELD:
+            if self._last_was_logged:
+                self._ledger.cease_all()
             self.silence_left_s = _silence_left_s(policy, silence_s(situation.leader))
         answer = plan(situation)
         for defect in answer.defects:
@@ -367,6 +376,7 @@ class Coordinator:
             outcome, self._proposed = self._proposed.result(), None
             if not isinstance(outcome, Unknown):
                 self._settled_index = max(outcome.index or 0, self._settled_index)
+                self._last_was_logged = outcome.index is not None
             if isinstance(outcome, Refused):
                 self._again_s = boottime_s() + REFUSED_PAUSE_S
         return view.index >= self._settled_index and boottime_s() >= self._again_s
@@ -445,6 +455,7 @@ class Coordinator:
     def _propose(self, view: View[ClusterState], answer: Plan, command: Command) -> None:
         epoch = view.state.appointment.epoch if view.state.appointment is not None else 0
         token = None
+        self._last_was_logged = False
         if answer.needs_silence_s:
             if self._replica.view().state.config != view.state.config:
                 return  # a longer read lease may have been granted since (R9a)

@@ -38,6 +38,8 @@ _REQUIRE_MODULE = "SET LOCAL exit_on_error = on; SHOW appliance.session_module"
 """The module defines this parameter when it takes the marker. A server that has lost the module thus serves no client.
 
 PgBouncer ignores a mere error. The check calls no function, because an operator can revoke each of them."""
+_REQUIRE_PRIMARY = "SET LOCAL exit_on_error = on; SET LOCAL transaction_read_only = off; SET LOCAL exit_on_error = off"
+"""Only a server in recovery refuses the second statement. It must precede every query."""
 _CHECK_CLIENT = (
     "SELECT pg_catalog.set_config(name, '1s', false) FROM pg_catalog.pg_settings"
     " WHERE name = 'client_connection_check_interval' AND source = 'default'"
@@ -178,6 +180,11 @@ def read_only(option: str, *, on_standby: bool) -> str:
     """
     default = "" if on_standby and marks(option) else "SET default_transaction_read_only = on; "
     return option.replace("connect_query='", f"connect_query='{default}SET appliance.read_only = on; ", 1)
+
+
+def on_primary(option: str) -> str:
+    """Extend a result of `connect_option`, so that a former primary serves no client with its outdated rows."""
+    return option.replace("connect_query='", f"connect_query='{_REQUIRE_PRIMARY}; ", 1)
 
 
 def session_option(sessions: Sessions) -> str:

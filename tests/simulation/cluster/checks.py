@@ -106,7 +106,7 @@ class Checks:
         self._keep(commit.count, commit.record)
 
     def read(self, server):
-        """R9a: a primary that answers shows everything that was acknowledged, unless clocks lie.
+        """R9a: a primary that answers shows everything that was acknowledged, unless its clock or its disk lies.
 
         R5a: what was committed before the server became a primary is seen, acknowledged or not, and must not be lost.
         What was not waited for any more by a client who was told so is not counted.
@@ -119,7 +119,8 @@ class Checks:
             self.world.count("reads that wait")
             return
         self.world.count("reads")
-        if (profile.lease_fences or not profile.clocks_lie) and (missing := self._missing(server.wal)):
+        is_promised = profile.lease_fences or not (profile.clocks_lie or server.host.was_reverted)
+        if is_promised and (missing := self._missing(server.wal)):
             raise Violation(f"{server.host.name} is read and lacks {len(missing)} acknowledged commits")
         for count, record in enumerate(server.wal.records[: server.recovered], 1):
             if record.value is not None and record not in self.known:

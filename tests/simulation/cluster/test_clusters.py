@@ -14,6 +14,7 @@ epoch which is over: no node asks for one, see tests/unit/guard/test_deadline.py
 """
 
 from collections import Counter
+from dataclasses import replace
 from functools import cache
 
 import pytest
@@ -132,7 +133,7 @@ def test_r8_a_simulated_walsender_counts_by_new_settings_before_it_hears_its_sta
 
 def test_r9_a_primary_that_is_cut_off_acknowledges_nothing_whatever_its_clock_says():
     """Its clock stands, so its guard never fences it; the others go on and nothing of theirs is lost."""
-    world = World(1, "directed", profile=of_mode("quorum"))
+    world = World(1, "directed", profile=replace(of_mode("quorum"), clocks_lie=True))
     with world.formed():
         old = world.primary()
         alone(world, old.host)

@@ -86,6 +86,8 @@ class Route:
     lost: frozenset[str] = frozenset()
     abandons: frozenset[str] = frozenset()
     """the servers that are asked to close this PgBouncer's sessions and pinned clients"""
+    needs_primary: bool = False
+    """a write port must not serve a server in recovery"""
 
 
 @frozen
@@ -139,6 +141,8 @@ def files_of(name: str, route: Route, options: Options, process: Process, pools:
     connect_option = sessions.connect_option(process.version, process.tracked, route.sessions, pool)
     if name == READS:
         connect_option = sessions.read_only(connect_option, on_standby=route.on_standby)
+    elif route.needs_primary:
+        connect_option = sessions.on_primary(connect_option)
     by_role = pools.limits.by_role
     named = [role for role in by_role if _NAMEABLE_ROLE.fullmatch(role)]
     text = _TEMPLATE.format(

@@ -106,7 +106,7 @@ class Follower:
         if new is not None and stored.home in new.sites and is_reliable:
             stored = replace(stored, directory=replace(self._roles(best, heard), sites=new.sites))
         if view.primary or not stored.primary:
-            stored = replace(stored, primary=view.primary or best.place.postgres)
+            stored = replace(stored, primary=view.primary or best.place.postgres, needs_primary=view.needs_primary)
         if view.primary and is_reliable:
             stored = replace(stored, refuses_writes=view.refuses_writes)
         # The share grows only later, because a restarted member does not know all routers yet.
@@ -144,6 +144,7 @@ class Follower:
             verifiers=stored.directory.verifiers or {},
             settings=stored.directory.settings,
             refuses_writes=stored.refuses_writes,
+            needs_primary=stored.needs_primary,
             wait_s=self._pause.wait_s(now_s),
             paused_until_s=self._pause.until_s(now_s),
             draining=draining,

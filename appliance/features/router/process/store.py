@@ -56,6 +56,7 @@ class Stored:
     sessions: Sessions = Sessions()
     """what the primary offers"""
     format: int = _FORMAT
+    needs_primary: bool = False
 
 
 def restart(options: Options) -> NoReturn:

@@ -53,7 +53,7 @@ def test_r9a_a_renewal_without_a_grant_extends_only_the_lease():
     later = lease.renewed(4, 110.0, POLICY, 0.0)
 
     assert (later.until_s, later.reads_until_s) == (110.0 + POLICY.lease_s, 110.0)
-    assert replace(later, needs_own_vote=True).deadline(POLICY).reads_until_s == later.until_s
+    assert replace(later, unopposed_until_s=1e9).deadline(POLICY).reads_until_s == later.until_s
 
 
 @given(st.floats(0, 1e6), st.floats(5, 60), st.floats(0.1, 1.0), st.floats(0, 0.1))

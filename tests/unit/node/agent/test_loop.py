@@ -11,12 +11,15 @@ import pytest
 
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
+from appliance.cluster.values import SyncSet, SyncVersion
 from appliance.guard.client import SILENCE_LIMIT_S, Deadline
+from appliance.ha.agent.sync_apply import settle_sync
 from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.model.reports import LeaderSeen
 from appliance.node.agent import loop as loop_module
 from appliance.node.agent import renewer as renewer_module
 from appliance.node.agent import reporter as reporter_module
+from appliance.node.agent.failsafe import Vouched
 from appliance.node.agent.pace import BUSY_LOOK_S, SOON_LOOK_S, SOON_S
 from appliance.node.agent.stop_control import StopControl
 from appliance.node.agent.wakeups import Wakeups
@@ -100,6 +103,47 @@ def node(tmp_path, monkeypatch):
     node = Node(tmp_path, Clock.of(monkeypatch, loop_module, renewer_module, reporter_module))
     node.loop.keeper.adopt()
     return node
+
+
+def listing(*sets):
+    versions = tuple(SyncVersion(number, 4, SyncSet(min(1, len(each)), frozenset(each))) for number, each in sets)
+    return replace(synchronous(), sync=versions)
+
+
+def reads_left_s(node, *sets):
+    node.loop.keeper.follow_sync(listing(*sets), POLICY)
+    return node.guard.deadlines[-1].reads_until_s - node.clock.now_s
+
+
+def test_r9a_the_read_lease_is_shortened_as_soon_as_a_first_standby_is_listed(node):
+    node.loop.step()
+    node.consensus.answer(ReportAnswer(True, 4, 7, ALL, read_lease_s=2.0))
+    node.loop.step()
+
+    assert reads_left_s(node, (1, ())) == pytest.approx(POLICY.lease_s)
+    assert reads_left_s(node, (1, ()), (2, ("pg2",))) < 2.0
+    assert not node.loop.keeper.seen(node.clock.now_s).reads_too_long
+
+
+def test_r9a_promises_extend_the_read_lease_only_while_they_cover_the_listed_standbys(node, monkeypatch):
+    node.loop.step()
+    node.consensus.answer(ReportAnswer(True, 4, 7, ALL, read_lease_s=2.0))
+    node.loop.step()
+    monkeypatch.setattr(node.loop.failsafe, "hear", lambda: Vouched(4, node.clock.now_s, frozenset({"pg2"})))
+    node.loop.keeper.hear_members(POLICY)
+
+    assert reads_left_s(node, (1, ("pg2",))) == pytest.approx(POLICY.lease_s)
+    assert reads_left_s(node, (1, ("pg2",)), (2, ("pg3",))) < 2.0
+
+
+def test_r9a_no_set_is_finalised_with_the_read_lease_of_an_earlier_node_process(node):
+    changing = listing((1, ()), (2, ("pg2",)))
+    node.loop.keeper.follow_sync(changing, POLICY)
+    lease = node.loop.keeper.seen(node.clock.now_s)
+    seen = replace(primary(), lease=lease, sync=replace(primary().sync, version=2))
+
+    assert settle_sync(changing, seen, POLICY) is None
+    assert settle_sync(changing, replace(seen, lease=replace(lease, reads_too_long=False)), POLICY) is not None
 
 
 def test_r3_the_lease_counts_from_before_the_renewal_was_asked_for(node):

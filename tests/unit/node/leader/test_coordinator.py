@@ -229,6 +229,18 @@ def test_t13_a_refused_deposition_leaves_an_earlier_one_in_force(coordinator, co
     assert coordinator.receive(RENEWAL).confirmed_epoch is None
 
 
+def test_t13_a_later_entry_shows_that_an_unknown_deposition_had_no_effect(coordinator, consensus, clock):
+    silence(coordinator, consensus, clock)
+    consensus.lose()
+    step(coordinator, consensus)
+    consensus.proposed[-1][1].set_result(Refused("lease.unguarded", consensus.view().index))
+    step(coordinator, consensus)
+    clock.now_s += module.REFUSED_PAUSE_S
+    coordinator.step(consensus.view(), replace(POLICY, ttl_s=60.0))
+
+    assert coordinator.receive(RENEWAL).confirmed_epoch == 4
+
+
 def test_r9a_no_renewal_follows_the_proposal_of_an_early_election(coordinator, consensus, clock):
     consensus.state = synchronous()
     policy = policy_in_force(consensus.state)
