@@ -193,6 +193,14 @@ def test_a_playbook_does_not_undo_an_operators_change(load, monkeypatch, changes
         assert all(part in message for part in (key, changes[-1][1] or "not set", '"8MB" in the inventory', setter))
 
 
+def test_a_dotted_key_does_not_undo_an_operators_change_either(load, monkeypatch):
+    owners, module = load("config").owners, Mock(params={"overwrite": []})
+    kept = versions(("bootstrap", {}), ("", {"failover": {"fencing": "lease"}}))
+    monkeypatch.setattr(owners, "history", lambda _: kept)
+    owners.refuse_undoing(module, {"failover.fencing": "quorum"})
+    assert 'failover.fencing is "lease"' in module.fail_json.call_args.kwargs["msg"]
+
+
 def test_the_config_module_sees_each_declaration_until_it_is_stored(load):
     config, stored = load("config"), {"databases": {"shop": {"extensions": ["old"]}}}
     wanted = {

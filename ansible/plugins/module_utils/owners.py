@@ -37,7 +37,7 @@ def history(module):
 
 def refuse_undoing(module, settings):
     """Fail if the settings would replace a value that an operator has set, unless `overwrite` names its key."""
-    found = [each for each in conflicts(settings, history(module)) if each[0] not in module.params["overwrite"]]
+    found = [each for each in conflicts(_nested(settings), history(module)) if each[0] not in module.params["overwrite"]]
     if not found:
         return
     lines = [
@@ -47,6 +47,15 @@ def refuse_undoing(module, settings):
     overwrite = json.dumps({"appliance_config_overwrite": [*module.params["overwrite"], *(key for key, *_ in found)]})
     choice = f"put the cluster's values into the inventory, or replace them with -e '{overwrite}'"
     module.fail_json(msg=f"{'; '.join(lines)}: {choice}")
+
+
+def _nested(settings):
+    """Move each key like `backup.enabled` into its section, as the cluster does."""
+    nested = {key: value for key, value in settings.items() if "." not in key}
+    for key in settings.keys() - nested.keys():
+        section, _, name = key.rpartition(".")
+        nested[section] = {**(nested.get(section) or {}), name: settings[key]}
+    return nested
 
 
 def conflicts(settings, versions):

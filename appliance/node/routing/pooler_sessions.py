@@ -66,10 +66,9 @@ class PoolerSessions:
         self._sharing = None if self.needs_restart else sharing
         self.pool_mode = mode
         if is_pooled:
-            option = sessions.connect_option(version, tracked, offered, self._pool_options(running))
+            self.connect_option = sessions.connect_option(version, tracked, offered, self._pool_options(running))
         else:
-            option = sessions.session_option(offered)
-        self.connect_option = sessions.on_primary(option)
+            self.connect_option = sessions.session_option(offered)
         self.closed = "" if offered.mode == "off" else self._why_closed(conffile, running["pool_mode"], users)
 
         in_use = offered if is_pooled else Sessions()

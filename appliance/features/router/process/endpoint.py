@@ -264,7 +264,10 @@ class Endpoint:
         outdated = outdated or old_logins.reconnect_is_due
         limits = config.limit_commands(self._process, self._pools, own)
         if files != self._loaded or outdated or old_logins.keeps_servers != self._keeps_servers:
-            marks_differently = last is not None and (last.sessions != route.sessions or own != self._local.accepted)
+            marks_differently = last is not None and (
+                (last.sessions, last.needs_primary) != (route.sessions, route.needs_primary)
+                or own != self._local.accepted
+            )
             closes_servers = moves or outdated or marks_differently or self.version < config.RELOAD_KEEPS_SERVERS
             if is_orderly:
                 self._stop_logins() if closes_servers else self._control.await_logins()
