@@ -36,18 +36,22 @@ def expect_answer(cluster):
         assert client.execute("SELECT 1").fetchone() == (1,)
 
 
-def test_reads_wait_with_synchronous_standbys_except_in_a_pause_and_with_fencing_by_lease():
+@pytest.mark.gate("R9a")
+def test_reads_wait_without_renewals():
     with Cluster(3, settings=LONG).up() as cluster:
         assert "commit_wait.stale_reads" not in str(cluster.primary().view())
         with without_renewals(cluster) as client, pytest.raises(psycopg.errors.QueryCanceled):
             client.execute("SELECT 1")
-        primary = cluster.wait_whole()
 
+
+def test_reads_do_not_wait_in_a_pause_or_with_fencing_by_lease():
+    with Cluster(3, settings=LONG).up() as cluster:
+        primary = cluster.primary()
         do(primary, "pause")
         disarmed = lambda: primary.guard_log()[-1].get("at_s", 0) is None  # noqa: E731
         cluster.wait_until(disarmed, 20, "the guard has no deadline")
         expect_answer(cluster)
-        do(primary, "resume")
+        do(cluster.wait_until(lambda: primary.view()["quorum"] and primary, 20, "there is a quorum"), "resume")
 
         do(cluster.wait_whole(), "config", "set", "failover.fencing=lease")
         time.sleep(FAILURE_TIMEOUT_S)

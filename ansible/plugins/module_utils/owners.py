@@ -37,14 +37,15 @@ def history(module):
 
 def refuse_undoing(module, settings):
     """Fail if the settings would replace a value that an operator has set, unless `overwrite` names its key."""
-    found = [each for each in conflicts(_nested(settings), history(module)) if each[0] not in module.params["overwrite"]]
+    allowed = module.params["overwrite"]
+    found = [each for each in conflicts(_nested(settings), history(module)) if each[0] not in allowed]
     if not found:
         return
     lines = [
         f"{key} is {_shown(key, present)} in the cluster ({setter}), and {_shown(key, wanted)} in the inventory"
         for key, present, wanted, setter in found
     ]
-    overwrite = json.dumps({"appliance_config_overwrite": [*module.params["overwrite"], *(key for key, *_ in found)]})
+    overwrite = json.dumps({"appliance_config_overwrite": [*allowed, *(key for key, *_ in found)]})
     choice = f"put the cluster's values into the inventory, or replace them with -e '{overwrite}'"
     module.fail_json(msg=f"{'; '.join(lines)}: {choice}")
 

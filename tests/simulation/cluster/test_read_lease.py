@@ -34,6 +34,7 @@ def test_reads_wait_on_a_partitioned_primary():
     assert partition().counts["reads that wait"]
 
 
+@pytest.mark.slow
 def test_an_election_waits_for_a_read_lease_from_before_the_timeout_was_lowered():
     assert partition(SLOW, then={**SLOW, "failure_timeout": "2s"}).counts["reads that wait"]
 
@@ -45,6 +46,7 @@ def test_a_longer_read_lease_gives_stale_reads(monkeypatch, name, value):
         partition()
 
 
+@pytest.mark.slow
 def test_an_election_by_the_lowered_timeout_alone_gives_stale_reads(monkeypatch):
     monkeypatch.setattr(read_lease, "has_expired", lambda now, silent_s: silent_s > now.policy.failure_timeout_s)
     with pytest.raises(Violation, match="is read and lacks"):
