@@ -52,6 +52,7 @@ def test_nothing_is_lost_and_there_is_a_primary_soon_after_healing(profile, seed
         pytest.param(110655196087, "five-hosts", id="the standby with the fitter disk is still in recovery"),
         pytest.param(788448296719, "refusals", id="the first checkpoint fails for over ten seconds"),
         pytest.param(828180791073, "asynchronous", id="a host freezes when its lease has nearly expired"),
+        pytest.param(821011449821, "few", id="a thawed primary sees that its successor has no standby"),
     ],
 )
 def test_a_rare_situation_is_no_violation(seed, profile):
