@@ -141,7 +141,8 @@ def view(seen):
     ],
 )
 def test_the_config_module_never_sends_standby_cluster(load, monkeypatch, stored, wanted, warns):
-    config, module, change = load("config"), Mock(params={"settings": {**wanted, "ttl": "9s"}}), Mock()
+    params = {"settings": {**wanted, "ttl": "9s"}, "overwrite": []}
+    config, module, change = load("config"), Mock(params=params), Mock()
     monkeypatch.setattr(config, "Discreet", Mock(return_value=module))
     monkeypatch.setattr(config.cli, "run", Mock(return_value=(0, {"document": stored}, "")))
     monkeypatch.setattr(config.cli, "change", change)
@@ -327,7 +328,8 @@ def test_the_templates_write_what_a_node_of_a_standby_cluster_reads(tmp_path):
 def test_a_standby_site_enables_backups_without_waiting_for_one(load, monkeypatch, backup, pending, second, commands):
     seen = {**view(following()), "site": {"peer": "east"}, "backup": backup, "format": 3 if second else 2}
     seen["members"][0]["pending_restart"] = pending
-    plugin, module, change = load("backup"), Mock(check_mode=False, params={"timeout": 1, "second": second}), Mock()
+    params = {"timeout": 1, "second": second, "overwrite": []}
+    plugin, module, change = load("backup"), Mock(check_mode=False, params=params), Mock()
     module.exit_json.side_effect = SystemExit
     monkeypatch.setattr(plugin, "AnsibleModule", Mock(return_value=module))
     monkeypatch.setattr(plugin.cli, "run", Mock(return_value=(0, seen, "")))
@@ -349,7 +351,8 @@ def test_a_standby_site_enables_backups_without_waiting_for_one(load, monkeypatc
     ],
 )
 def test_the_backup_module_waits_for_the_second_repository(load, monkeypatch, second, commands, check_mode):
-    plugin, module, change = load("backup"), Mock(check_mode=check_mode, params={"timeout": 9, "second": True}), Mock()
+    params = {"timeout": 9, "second": True, "overwrite": []}
+    plugin, module, change = load("backup"), Mock(check_mode=check_mode, params=params), Mock()
     backup = {"windows": [1], "second": second}
     seen = {**view(published()), "backup": backup, "format": 3}
     module.exit_json.side_effect = SystemExit

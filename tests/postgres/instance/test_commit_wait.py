@@ -11,7 +11,7 @@ import pytest
 
 from appliance.features.commit_wait import build as building
 from appliance.ha.model.commit_wait import CommitWait
-from appliance.ha.model.observation import FailedStart
+from appliance.ha.model.observation import FailedStart, Pending
 from appliance.node.health.checker import interrupts_wait
 from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.watches.activity import ActivityWatch
@@ -173,7 +173,10 @@ def test_postgresql_starts_whatever_the_module_is_like(copies, module, server, t
     wait_for(lambda: observed().in_force is not None, 60)
     works = state in {"tested", "untested"}
     problem = {"missing": "the commit wait module is not installed", "truncated": chooser.seen.problem}.get(state, "")
-    assert (chooser.seen, bool(chooser.pending)) == (CommitWait(works, 7 * works, problem), failed is not None)
+    assert chooser.seen == CommitWait(works, 7 * works, problem)
+    # No guard has started this server, as after an upgrade of the node process alone.
+    running = "without the read lease" if works else "off" if failed is not None else None
+    assert chooser.pending == ({"commit_wait": Pending(running, "on")} if running else {})
     chooser.wanted = False
     assert (observed().in_force, bool(chooser.pending)) == (works, works)
 
