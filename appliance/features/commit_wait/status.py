@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from appliance.cluster.values import NodeRole
 from appliance.ha.model.commit_wait import HINT, CommitWait
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
@@ -27,7 +28,13 @@ def notices(present: CurrentStatus) -> Iterator[Finding]:
             )
             turn_on = "run `appliance config set commit_wait=auto`; " if present.policy.commit_wait == "off" else ""
             yield Finding("commit_wait.interrupted", "advice", name, message, turn_on + HINT)
-    if present.policy.commit_wait == "off" or present.policy.fencing != "quorum":
+    yield from _without_read_lease(present)
+
+
+def _without_read_lease(present: CurrentStatus) -> Iterator[Finding]:
+    """A stale read needs a successor that is elected before the lease ends (R9a)."""
+    data_members = sum(member.role is not NodeRole.WITNESS for member in present.state.members.values())
+    if present.policy.commit_wait == "off" or present.policy.fencing != "quorum" or data_members < 2:
         return
     for name, found, _ in _reported(present):
         if found.in_force is not None and not found.read_lease:
