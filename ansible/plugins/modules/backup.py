@@ -21,7 +21,7 @@ options:
     type: int
     default: 0
   overwrite:
-    description: The dotted keys whose values may be replaced, whoever has set them.
+    description: The dotted keys whose values may be replaced even if an operator has set them.
     type: list
     elements: str
     default: []

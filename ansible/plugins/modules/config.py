@@ -17,7 +17,7 @@ options:
     type: dict
     required: true
   overwrite:
-    description: The dotted keys whose values may be replaced, whoever has set them.
+    description: The dotted keys whose values may be replaced even if an operator has set them.
     type: list
     elements: str
     default: []

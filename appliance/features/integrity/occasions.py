@@ -61,7 +61,8 @@ def _occasions(shown: NodeSnapshot) -> Iterator[tuple[OperationKind, tuple[str, 
 
 def _next_for_a_suspicion(shown: NodeSnapshot, reason: str) -> str:
     """Any role can cause one, so each further verify on a day waits longer. Return nothing while it has to wait."""
-    integrity, day = shown.state.integrity, f"{shown.wall_time // _DAY_S:.0f}"
+    integrity = shown.state.integrity
+    day = f"{shown.wall_time // _DAY_S:.0f}"
     count = sum(key.startswith(f"{reason} {day} ") for key in integrity.occasions)
     if count and (last := integrity.last_verify) is not None:
         pause_s = max(_FIRST_PAUSE_S * 4 ** (count - 1), _PAUSE_PER_SECOND_READ * last.seconds)

@@ -57,7 +57,8 @@ def count_checkpoints(log: list[Entry]) -> tuple[int, int]:
     causes, warnings = list[str](), list[str]()
     for message in (entry.message for entry in log if not entry.role and not entry.part("STATEMENT")):
         if message.startswith('parameter "max_wal_size" changed'):
-            causes, warnings = [], []
+            causes = []
+            warnings = []
         elif found := re.match(r"checkpoint starting:([a-z -]*)", message):
             causes.append(found[1])
         elif message.startswith("checkpoints are occurring too frequently"):

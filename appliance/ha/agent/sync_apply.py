@@ -53,7 +53,7 @@ def settle_sync(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     if progress.version != newest.version:
         return Decision(f"{name}: checking that it is loaded", (ShowSync(newest.version),))
     if seen.lease is not None and seen.lease.reads_too_long:
-        return None  # R9a
+        return None  # R9a: this set may allow an election before that read lease ends
     done = Decision(f"{name} is in effect", (Propose(FinaliseSync(held.epoch, newest.version)),))
     if not held.before and _same_members(state):
         return done

@@ -103,11 +103,12 @@ class LeaseKeeper:
             self._arm(policy)
 
     def _unopposed_until_s(self, state: ClusterState, policy: Policy) -> float:
-        promised, held = self._promised, state.appointment
+        held = state.appointment
         if held is None or held.epoch != self.lease.epoch:
             return 0.0  # the listed sets are those of another primary
         if read_lease.needs_own_vote(state):
             return math.inf
+        promised = self._promised
         if promised is None or promised.epoch != held.epoch:
             return 0.0
         return promised.asked_s + policy.lease_s if read_lease.promises_suffice(state, promised.by) else 0.0

@@ -155,7 +155,8 @@ def _unix_s(prefix: str, zones: list[tzinfo]) -> float | None:
     if found[3]:
         return float(found[3])
     with suppress(ValueError, OverflowError):
-        written, name = found[1], found[2]
+        written = found[1]
+        name = found[2]
         if name[0] in "+-":
             return datetime.fromisoformat(f"{written}{name}").timestamp()
         local = datetime.fromisoformat(written)

@@ -149,7 +149,8 @@ class Checker:
                 continue
             if facts["databases"] is not None:
                 self._list({name for name in facts["databases"] if "\N{REPLACEMENT CHARACTER}" not in name})
-            self._facts, self._server_unknown = facts, False
+            self._facts = facts
+            self._server_unknown = False
             self._connections.append(limits.connections_alert(facts, leads=leads))
             self._alerts = (
                 *(limits.wraparound_alerts(facts, self._logins, home) if leads else ()),

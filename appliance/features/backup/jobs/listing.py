@@ -177,14 +177,18 @@ class Reader:
 
     def _with_tablespace(self, runs: Sequence[tuple[int, int]]) -> tuple[int, ...]:
         """Return the segments that create a tablespace. They are no obstacle on a host without a data directory."""
-        links, history, size = self._tablespace_links, self.history, self.history.segment_bytes
+        links = self._tablespace_links
+        history = self.history
+        size = history.segment_bytes
         if links is None or not links.is_dir() or not runs or not self._ours:
             return ()
         if self._listing.forks is None and not any(links.iterdir()):  # another cluster's or an abandoned history
             return ()
         marked = [n for t, n in windows.numbered(self.index.with_tablespace, size) if history.timeline_of(n) == t]
-        backup, known = self._ours[-1], self._listing.known
-        first, searched_s = backup.start_lsn // size, backup.started_s
+        backup = self._ours[-1]
+        known = self._listing.known
+        first = backup.start_lsn // size
+        searched_s = backup.started_s
         is_ended = max(marked, default=-1) >= first
         if known is not None:
             later_forks = (fork.lsn for fork in history.forks if fork.timeline >= known.timeline)
