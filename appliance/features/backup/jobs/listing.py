@@ -192,7 +192,8 @@ class Reader:
         is_ended = max(marked, default=-1) >= first
         if known is not None:
             later_forks = (fork.lsn for fork in history.forks if fork.timeline >= known.timeline)
-            known_lsn = min([known.archived_lsn, *later_forks])
+            fillable_gaps = (gap.start_lsn for gap in known.gaps if gap.end_lsn > backup.start_lsn)
+            known_lsn = min([known.archived_lsn, *later_forks, *fillable_gaps])
             first = max(first, known_lsn // size - 1)  # its last record may have been incomplete
             searched_s = max([searched_s, *(window.end_s for window in known.windows)])
         # Creating and dropping a link both change the directory.
