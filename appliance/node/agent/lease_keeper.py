@@ -106,6 +106,8 @@ class LeaseKeeper:
         held = state.appointment
         if held is None or held.epoch != self.lease.epoch:
             return 0.0  # the listed sets are those of another primary
+        if state.sync_now.version < self._notes.value.sync_version:
+            return 0.0  # an earlier node process has loaded a set that this log does not show yet
         if read_lease.needs_own_vote(state):
             return math.inf
         promised = self._promised

@@ -125,6 +125,16 @@ def test_r9a_the_read_lease_is_shortened_as_soon_as_a_first_standby_is_listed(no
     assert not node.loop.keeper.seen(node.clock.now_s).reads_too_long
 
 
+def test_r9a_a_log_that_lacks_the_loaded_set_extends_no_read_lease(node):
+    node.loop.step()
+    node.consensus.answer(ReportAnswer(True, 4, 7, ALL, read_lease_s=2.0))
+    node.loop.step()
+    node.notes.write(replace(node.notes.value, sync_version=9))
+
+    assert reads_left_s(node, (8, ())) < 2.0
+    assert reads_left_s(node, (9, ())) == pytest.approx(POLICY.lease_s)
+
+
 def test_r9a_promises_extend_the_read_lease_only_while_they_cover_the_listed_standbys(node, monkeypatch):
     node.loop.step()
     node.consensus.answer(ReportAnswer(True, 4, 7, ALL, read_lease_s=2.0))
