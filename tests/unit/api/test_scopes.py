@@ -11,7 +11,7 @@ from appliance.frozen import replace
 from appliance.ha.admission.config_scope import OPERATE_KEYS, OUTPUT_PLUGINS, TUNING_PARAMETERS
 from appliance.ha.leader.operations import KINDS, spec_of
 
-PAGE = (Path(__file__).parents[3] / "docs/explanation/security.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/reference/access.md").read_text()
 KINDS_BY_COMMAND = {
     "bootstrap": "bootstrap", "switchover": "switchover", "failover": "failover", "restart": "restart",
     "reload": "reload", "reinit": "reinit", "operations cancel": "cancel", "pause": "pause", "resume": "resume",
