@@ -18,7 +18,8 @@ from tests.netns.drivers.programs import TABLE, printed_rows, python
 @pytest.mark.timeout(600)
 def test_every_row_arrives_across_a_switchover_and_a_failover():
     engine, network = python("change_reader.py", "pydbzengine~=3.6.3"), Network(name="dbz")
-    documented = re.search(r"```json(.*?)```", (REPOSITORY / "docs/how-to/debezium.md").read_text(), re.DOTALL)[1]
+    page = (REPOSITORY / "docs/how-to/logical-replication.md").read_text()
+    documented = re.search(r"```json(.*?)```", page, re.DOTALL)[1]
     with cluster_with_vip(network, settings=LOGICAL) as cluster:
         (first := cluster.primary()).order(f"ALTER ROLE {APPLICATION} REPLICATION")
         first.sql(f"{TABLE}; CREATE PUBLICATION shop FOR TABLE written")
