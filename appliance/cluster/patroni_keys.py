@@ -1,4 +1,4 @@
-"""What becomes of each key of Patroni's configuration that is not also a key here (Patroni 4.1 and earlier).
+"""What becomes of each key of Patroni's configuration that is not also a key here (Patroni 5.0 and earlier).
 
 A key is renamed, accepted with a note that it is not needed, or refused with its counterpart. A key that would change
 who can connect, or where data is, is never just noted.
@@ -87,6 +87,7 @@ LOCAL_NOT_NEEDED: Mapping[str, str] = {
     **dict.fromkeys(("log.loggers", "log.traceback_level"), "log.level applies to the whole node"),
     "log.deduplicate_heartbeat_logs": "the node logs only changes",
     "ctl": "the command line uses the node's socket, or `appliance contexts add NAME URL`",
+    **dict.fromkeys(("restapi.handshake_timeout", "restapi.request_timeout"), "the API has its own time limits"),
     "restapi.server_tokens": "the header Server is not configurable",
     "watchdog.safety_margin": "the timeout is derived from ttl",
 }

@@ -29,6 +29,7 @@ class HttpSection(Section):
     socket: AbsolutePath = Field(description="an absolute path")
     token_file: AbsolutePath = Field(description="an absolute path")
     tls: StrictBool = Field(False, description="true or false, without quotes")
+    client_certificates: StrictBool = Field(True, description="true, or false to ask clients for none")
     open: Literal["all", "monitoring", "health", "none"] = Field(
         "monitoring", description="all, monitoring, health or none"
     )

@@ -24,6 +24,7 @@ members:                           # Raft address of each member, the same on ev
 
 # http:
 #   tls:                           # true: serve HTTPS with the certificate in `tls`; beyond loopback, set it either way
+#   client_certificates: true      # false: ask for none, so that clients with one of another CA can connect
 #   open: monitoring               # what can be read without a token: all, monitoring, health (status codes) or none
 #   rate_limit: 200                # requests per second from one address, except health checks; 0: no limit
 #   queries:                       # file of SQL queries to export as custom metrics

@@ -93,7 +93,9 @@ def make_server(
     from appliance.api.server import ApiServer
 
     http, tls, served = config.http, config.tls, config.server_tls
-    encryption = Encryption(served.cert, served.key, tls.ca) if http.tls and tls and served else None
+    encryption = None
+    if http.tls and tls and served:
+        encryption = Encryption(served.cert, served.key, tls.ca, asks_clients=http.client_certificates)
     admission = Admission(http.open, http.rate_limit, http.allowlist, http.allowlist_include_members)
     return ApiServer(
         gateway, http.listen, http.socket, token, encryption, admission, lambda: _may_listen(config, state()), audit

@@ -15,6 +15,7 @@ from pathlib import Path
 import psycopg
 import yaml
 
+from appliance.cluster.config import merged
 from appliance.postgres.util.binaries import find
 from tests.harness.cluster import HEAL_LIMIT_S, Cluster
 from tests.harness.ledger import Ledger
@@ -208,8 +209,8 @@ def older_patroni(version):
 
 
 class PatroniCluster(OldCluster):
-    def build(self, version="", callback="", **dynamic):
-        """Patroni's shortest timings, and one etcd."""
+    def build(self, version="", callback="", local=None, by_role=None, **dynamic):
+        """Patroni's shortest timings, and one etcd. `local` has additions to the members' files."""
         self.variables = {"OF_THE_UNIT": "kept", **({"PYTHONPATH": older_patroni(version)} if version else {})}
         client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
         etcd = ["etcd", "--data-dir", str(self.directory / "etcd"), "--initial-cluster", f"default={peer}"]
@@ -219,15 +220,17 @@ class PatroniCluster(OldCluster):
         )
         postgresql = {"use_pg_rewind": True, "parameters": PARAMETERS, "pg_hba": list(HBA)}
         postgresql |= {"callbacks": {"on_role_change": callback}} if callback else {}
+        postgresql = merged(postgresql, by_role or {})
         self.dynamic = {"ttl": 20, "loop_wait": 2, "retry_timeout": 9, "postgresql": postgresql, **dynamic}
         self.patroni = {}
         for node in self:
-            self.file(node).write_text(yaml.safe_dump(self._settings(node, client.removeprefix("http://"))))
+            settings = self._settings(node, client.removeprefix("http://"))
+            self.file(node).write_text(yaml.safe_dump(merged(settings, (local or {}).get(node.name, {}))))
             self.supervise(node, self.file(node), self.start_patroni)
             if node.name == "n1":
                 self.wait_until(lambda: self.members()["n1"]["role"] == "leader", 60, "Patroni has bootstrapped")
         self.wait_healthy()
-        assert self.ask(self["n1"], "/patroni")["patroni"]["version"].startswith(version or "4.")
+        assert self.ask(self["n1"], "/patroni")["patroni"]["version"].startswith(version or "5.")
         self.create_application(self["n1"])
         return self
 

@@ -87,7 +87,7 @@ def test_a_restart_that_is_pending_or_scheduled_and_the_version_are_seen(cluster
     do(node, "restart", node.name, "--at", "+1h")
     assert check([node], "cluster_has_scheduled_action")[0] == CRITICAL
     do(node, "flush", "restart")
-    versions = [check([node], "node_patroni_version", "--patroni-version", v)[0] for v in ("4.1.4", "3.0.0")]
+    versions = [check([node], "node_patroni_version", "--patroni-version", v)[0] for v in ("5.0.0", "3.0.0")]
     assert versions == [OK, CRITICAL]
 
 

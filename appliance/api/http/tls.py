@@ -6,8 +6,9 @@ from pathlib import Path
 
 
 class Encryption:
-    def __init__(self, cert: Path, key: Path, ca: Path) -> None:
+    def __init__(self, cert: Path, key: Path, ca: Path, *, asks_clients: bool = True) -> None:
         """Load the files, or raise OSError. Client certificates are optional and are verified against `ca`."""
+        self._verify_mode = ssl.CERT_OPTIONAL if asks_clients else ssl.CERT_NONE
         self._files = cert, key, ca
         self._loaded = self._found()
         self.context = self._newest = self._load()
@@ -29,7 +30,7 @@ class Encryption:
         context.minimum_version = ssl.TLSVersion.TLSv1_2
         context.load_cert_chain(cert, key, password="")  # otherwise OpenSSL would ask for one on the terminal
         context.load_verify_locations(ca)
-        context.verify_mode = ssl.CERT_OPTIONAL
+        context.verify_mode = self._verify_mode
         # A session ticket would stay valid after the client's CA is no longer trusted.
         context.num_tickets = 0
         context.options |= ssl.OP_NO_TICKET

@@ -17,6 +17,7 @@ from appliance.cluster.redaction import hidden_setting
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import vouchers
 from appliance.cluster.values import Member, NodeRole, Scalar
+from appliance.cluster.zones.members import zone_of
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.reports import ReportSeen
 from appliance.status.cluster import UNKNOWN, hidden_pending, member_state
@@ -24,7 +25,7 @@ from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import NodeSnapshot
 from appliance.words import utc_datetime
 
-EMULATED_VERSION = "4.1.4"
+EMULATED_VERSION = "5.0.0"
 """The emulated Patroni API version. check_patroni reads it."""
 
 
@@ -118,6 +119,7 @@ def patroni_document(published: NodeSnapshot, now_s: float, *, tags_limit_bytes:
     document["dcs_last_seen"] = _last_contact(published)
     if tags := present.member.tags:
         document["tags"] = dict(tags) if tags_limit_bytes is None else _smallest(tags, tags_limit_bytes)
+    document |= _site(present.member)
     identifier = state.system_identifier or seen.directory.system_identifier
     if identifier:
         document["database_system_identifier"] = identifier
@@ -128,6 +130,10 @@ def patroni_document(published: NodeSnapshot, now_s: float, *, tags_limit_bytes:
         "implementation": f"pg-appliance {published.version or __version__}",
     }
     return document
+
+
+def _site(member: Member) -> Document:
+    return {"site": zone} if (zone := zone_of(member)) else {}
 
 
 def _smallest(tags: Mapping[str, Scalar], limit_bytes: int) -> Document:
@@ -246,7 +252,7 @@ def _member(present: CurrentStatus, member: Member) -> Document:
         document["pending_restart_reason"] = to_json(hidden_pending(heard.report.pending))
     if member.tags:
         document["tags"] = dict(member.tags)
-    document |= _scheduled_restart(present.state, member.name)
+    document |= _site(member) | _scheduled_restart(present.state, member.name)
     return document if leader else document | _lags(present, heard)
 
 

@@ -96,7 +96,10 @@ async def _switchover(caller: Caller, body: Body) -> Text:
     leader, candidate = _names(body)
     if not leader:
         raise _Refused(400, "Switchover could be performed only from a specific leader")
-    return await _move(caller, leader, candidate, _moment(caller, body.get("scheduled_at")))
+    site = "" if candidate else body.get("site") or ""
+    if not _may_be_a_name(site):
+        raise _Refused(400, "site must be the name of a zone")
+    return await _move(caller, leader, candidate, _moment(caller, body.get("scheduled_at")), site)
 
 
 async def _failover(caller: Caller, body: Body) -> Text:
@@ -109,12 +112,12 @@ async def _failover(caller: Caller, body: Body) -> Text:
     return await _move(caller, leader, candidate, None)
 
 
-async def _move(caller: Caller, leader: str, candidate: str, due_unix_s: float | None) -> Text:
+async def _move(caller: Caller, leader: str, candidate: str, due_unix_s: float | None, zone: str = "") -> Text:
     """Submit a switchover or failover and wait for its result or the timeout, as Patroni does."""
     if leader and leader == candidate:
         raise _Refused(400, "Switchover target and source are the same")
     kind, verb = ("switchover", "switched") if leader else ("failover", "failed")
-    wish: Request = Switchover(candidate, leader, due_unix_s) if leader else Failover(candidate)
+    wish: Request = Switchover(candidate, leader, due_unix_s, zone=zone) if leader else Failover(candidate)
     operation, reply = await caller.ask(wish)
     if reply.outcome != "accepted":
         raise _not_accepted(kind, reply)

@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator, Mapping, Sequence
 
 from appliance.cluster.addresses import is_loopback, join_address, parse_address
+from appliance.cluster.config import Policy
 from appliance.cluster.redaction import hidden_parameter
 from appliance.features.adopt.rules.survey import SETTING
 from appliance.features.adopt.server import Server
@@ -55,13 +56,34 @@ def _is_carried(name: str, value: str) -> bool:
     return name in DEFAULTS or name not in CONTROLLED
 
 
-def own_values(
-    shared: Mapping[str, str], proposed: Mapping[str, str], running: Mapping[str, str], *, tls: bool
-) -> dict[str, str]:
-    """Return the parameters for this host's node.yml: those in which its proposal differs from the cluster's."""
-    differing = {name for name in shared.keys() | proposed.keys() if shared.get(name) != proposed.get(name)}
-    local = {name for name in differing - CONTROLLED if not (tls and re.fullmatch(r"ssl(_(ca|cert|key)_file)?", name))}
-    return {name: value for name in sorted(local) if (value := proposed.get(name, running.get(name))) is not None}
+def own_values(shared: Policy, proposed: Policy, running: Mapping[str, str], *, tls: bool) -> dict[str, str]:
+    """Return the parameters for this host's node.yml: those in which its proposal differs from the cluster's.
+
+    A value in node.yml would apply in every role, so a parameter that depends on the role is never among them.
+    """
+    local = {name for name in _differing(shared, proposed) - CONTROLLED if name.lower() not in _by_role(shared)}
+    local = {name for name in local if not (tls and re.fullmatch(r"ssl(_(ca|cert|key)_file)?", name))}
+    values = {name: proposed.parameters.get(name, running.get(name)) for name in sorted(local)}
+    return {name: value for name, value in values.items() if value is not None}
+
+
+def lost_by_role(shared: Policy, proposed: Policy) -> Iterator[str]:
+    """Describe each parameter that depends on the role, and in which this host differs from the primary's."""
+    for name in sorted(_differing(shared, proposed) & proposed.parameters.keys()):
+        if name.lower() in _by_role(shared):
+            yield (
+                f"{name} depends on the role, so this host's own value {_shown(name, proposed.parameters[name])} is not"
+                " kept; set it in Patroni's dynamic configuration, and run `appliance adopt plan` again on every host"
+            )
+
+
+def _differing(shared: Policy, proposed: Policy) -> set[str]:
+    names = shared.parameters.keys() | proposed.parameters.keys()
+    return {name for name in names if shared.parameters.get(name) != proposed.parameters.get(name)}
+
+
+def _by_role(policy: Policy) -> set[str]:
+    return {name.lower() for name in (*policy.parameters_primary, *policy.parameters_standby)}
 
 
 def listed(member: str, server: Server, future: Mapping[str, str], local: Mapping[str, str]) -> Iterator[Check]:

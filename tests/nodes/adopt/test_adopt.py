@@ -11,6 +11,7 @@ import pytest
 from tests.harness.certificates import Certificates, write
 from tests.harness.ledger import expect_same_everywhere
 from tests.harness.old_clusters import (
+    HBA,
     DebianCluster,
     PatroniCluster,
     PlainCluster,
@@ -95,7 +96,7 @@ def finish(cluster):
     expect(cluster["n1"].command("adopt", "undo", "--yes"), 4)
 
 
-@pytest.mark.parametrize(("mode", "version"), [("off", ""), ("on", ""), ("quorum", ""), ("on", "3.3")])
+@pytest.mark.parametrize(("mode", "version"), [("off", ""), ("on", ""), ("quorum", ""), ("on", "4.1"), ("on", "3.3")])
 def test_patroni(mode, version):
     with PatroniCluster() as cluster:
         calls = cluster.directory / "calls"
@@ -108,10 +109,49 @@ def test_patroni(mode, version):
         primary.order("COPY (SELECT) TO PROGRAM 'cat; test $OF_THE_UNIT = kept'")
         write(calls, b"")
         audit = fail_over_and_rewind(cluster, primary)
-        assert f"{'master' if version else 'primary'} kept" in calls.read_text().splitlines()
+        assert f"{'master' if version == '3.3' else 'primary'} kept" in calls.read_text().splitlines()
         assert mode == "off" or not audit.lost
         finish(cluster)
         assert not list(cluster.directory.glob("*/data/patroni.dynamic.json"))
+
+
+def test_the_sites_and_the_settings_by_role_of_patroni_5_survive_a_switchover():
+    sites = {"n1": {"site": "east"}, "n2": {"site": "west"}, "n3": {"site": "west"}}
+    by_role = {
+        "parameters": {"statement_timeout": "600s"},
+        "parameters_primary": {"statement_timeout": "30s", "max_connections": 20},
+        "pg_hba_primary": [*HBA, "host all writer 127.0.0.2/32 scram-sha-256"],
+    }
+
+    def expect_roles(primary):
+        for node in cluster:
+            timeout, writers = ("30s", 1) if node is primary else ("10min", 0)
+            cluster.wait_until(lambda: node.sql("SHOW statement_timeout") == [(timeout,)], 30, "its role applies")  # noqa: B023
+            assert len(node.order("SELECT FROM pg_hba_file_rules WHERE user_name = '{writer}'")) == writers
+            assert node.sql("SHOW max_connections") == [("137",)]
+
+    with PatroniCluster() as cluster:
+        cluster.build(local=sites, by_role=by_role, synchronous_mode="quorum", synchronous_cross_site="prefer_remote")
+        first = adopt_under_load(cluster, synchronous=True)
+        expect_roles(first)
+        assert first.get("config")["document"]["synchronous_cross_site"] == "prefer_remote"
+        members = cluster.ask(first, "/cluster")["members"]
+        assert {member["name"]: {"site": member["site"]} for member in members} == sites
+        expect(first.command("switchover", "--zone", "west", "--yes"))
+        expect_roles(cluster.wait_whole())
+
+
+def test_a_host_whose_settings_by_role_differ_fails_a_check():
+    local = {
+        "n2": {"postgresql": {"parameters": {"statement_timeout": "5min"}}},
+        "n3": {"postgresql": {"parameters_replica": {"work_mem": "1MB"}}},
+    }
+    with PatroniCluster() as cluster:
+        cluster.build(local=local, by_role={"parameters_primary": {"statement_timeout": "30s"}}).plan().watch()
+        checks = json.loads(expect(cluster["n1"].command("adopt", "--dry-run", "-o", "json"), 4).stdout)["checks"]
+    failed = {each["candidate"]: each["detail"] for each in checks if each["code"] == "adopt.not_kept"}
+    assert "statement_timeout depends on the role" in failed["n2"]
+    assert "parameters_replica is not kept" in failed["n3"]
 
 
 def test_repmgr():

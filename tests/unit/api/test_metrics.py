@@ -81,7 +81,7 @@ def test_every_name_of_patroni_is_there_with_its_kind():
 
 def test_a_primary_in_patronis_words():
     shown = samples(published())
-    assert shown["patroni_version",] == 40104
+    assert shown["patroni_version",] == 50000
     assert shown["patroni_postmaster_start_time",] == 1795410000.123456
     assert shown["patroni_postgres_server_version",] == 150014
     assert (shown["patroni_xlog_location",], shown["patroni_xlog_received_location",]) == (LSN, 0)

@@ -119,10 +119,12 @@ def _settings(base: Mapping[str, Any], found: Described, server: Server, own_add
         document.pop("synchronous_mode_strict", None)
     by_role = section(found.document, "postgresql")
     own_role = section(by_role, "parameters_replica" if server.standby else "parameters_primary")
-    parameters = {name: value for name, value in mapping.proposed_parameters(server).items() if name not in own_role}
+    hidden = {name.lower() for name in (*own_role, *section(by_role, "parameters"))}
+    proposed = mapping.proposed_parameters(server)
+    parameters = {name: value for name, value in proposed.items() if name.lower() not in hidden}
     with host.as_owner(server.data_dir):
         rules = {"pg_hba": list(server.lines("hba_file")), "pg_ident": list(server.lines("ident_file")) or None}
-    document |= {**found.document, "postgresql": merged(by_role, {"parameters": parameters, **rules})}
+    document |= {**found.document, "postgresql": merged(merged({}, {"parameters": parameters, **rules}), by_role)}
     delay = running["recovery_min_apply_delay"] if server.standby else "0"
     postgresql = {
         "listen": mapping.listen(running["listen_addresses"], running["port"], own_address),

@@ -98,8 +98,8 @@ def _server(manager: Plain) -> Server | None:
 
 def _keep_own_values(client: Client, path: Path, config: NodeConfig, server: Server) -> None:
     """Move the parameters in which this host differs from the cluster configuration to its node.yml."""
-    shared = read_policy(client.get("/api/v1/config").body["document"]).parameters
-    proposed = read_policy(config.bootstrap.config).parameters
+    shared = read_policy(client.get("/api/v1/config").body["document"])
+    proposed = read_policy(config.bootstrap.config)
     own = mapping.own_values(shared, proposed, server.running, tls=config.tls is not None)
     if new := {name: value for name, value in own.items() if name not in config.postgresql.parameters}:
         settings = merged(node_file.read(path), {"postgresql": {"parameters": new}})

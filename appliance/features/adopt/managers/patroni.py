@@ -147,6 +147,8 @@ class Patroni(Plain):
         site = str(self._local.get("site") or "")
         sites = {site, *(str(member.get("site") or "") for member in self._members().values())} - {""}
         document, not_kept = patroni_config.document(dynamic, sites)
+        if by_role := section(document, "postgresql"):
+            document["postgresql"] = {**by_role, **patroni_config.overridden(self._local, dynamic, by_role)}
         if document["synchronous_mode"] == "off":  # synchronous_standby_names is then the operator's own
             document |= {"synchronous_mode": "off", **super().describe(server).document}
         version = str(section(self._ask("/patroni") or {}, "patroni").get("version", ""))

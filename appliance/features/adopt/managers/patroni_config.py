@@ -12,9 +12,15 @@ from appliance.config.tags import TagsSection
 _CALLBACKS = ("on_start", "on_stop", "on_restart", "on_reload", "on_role_change")
 _SHARED = (
     "synchronous_mode_strict", "synchronous_node_count", "maximum_lag_on_failover", "maximum_lag_on_syncnode",
-    "failsafe_mode", "slots", "ignore_slots", "member_slots_ttl",
+    "failsafe_mode", "slots", "ignore_slots", "member_slots_ttl", "manage_synchronized_standby_slots",
 )  # fmt: skip
 _BY_ROLE = tuple(f"{key}_{role}" for key in ("parameters", "pg_hba", "pg_ident") for role in ("primary", "replica"))
+_SAME_IN_ALL_ROLES = (
+    "listen_addresses", "port", "cluster_name", "wal_level", "hot_standby", "max_connections", "max_wal_senders",
+    "wal_keep_segments", "wal_keep_size", "max_prepared_transactions", "max_locks_per_transaction",
+    "track_commit_timestamp", "max_replication_slots", "max_worker_processes", "wal_log_hints",
+)  # fmt: skip
+"""Patroni ignores these in parameters_primary and parameters_replica."""
 _CLOSEST_CROSS_SITE = {"remote_only": "prefer_remote", "balanced": "prefer_remote", "local_only": "prefer_local"}
 _HIGHEST_PRIORITY = 1000
 _LOWERED = f"it becomes {_HIGHEST_PRIORITY}, the highest here; check the order of the members"
@@ -27,6 +33,7 @@ _WHY = {
     **dict.fromkeys(patroni_keys.RENAMED, _TIMING),
     "bootstrap": "it applies only to a new cluster",
     "log": "the node logs to the journal",
+    "raft": "the members have their own Raft",
     "postgresql.basebackup": "set postgresql.basebackup if you still need it",
     "postgresql.config_dir": "the configuration files move into the data directory",
     "postgresql.custom_conf": "its settings are taken from the running server",
@@ -65,6 +72,8 @@ def document(dynamic: Settings, sites: Collection[str] = ()) -> tuple[dict[str, 
         if key not in _SHARED and name not in _BY_ROLE:
             not_kept |= _reason(key)
             continue
+        if name.startswith("parameters_") and isinstance(value, Mapping):
+            value = {each: given for each, given in value.items() if each not in _SAME_IN_ALL_ROLES}  # noqa: PLW2901
         patch = {key: value} if key in _SHARED else {"postgresql": {name: value}}
         if key == "slots":  # a slot without settings is null, which a merge patch would remove
             patch = {key: {slot: given or {"type": "physical"} for slot, given in section(dynamic, key).items()}}
@@ -77,6 +86,19 @@ def document(dynamic: Settings, sites: Collection[str] = ()) -> tuple[dict[str, 
         not_kept["pause"] = "the cluster is not paused after the adoption; see `appliance pause`"
     with_zones, more = _with_zones(kept, str(dynamic.get("synchronous_cross_site") or "").lower(), sites)
     return with_zones, not_kept | more
+
+
+def overridden(local: Settings, dynamic: Settings, by_role: Settings) -> dict[str, object]:
+    """Return the common values of the settings that differ by role. A running server shows only those of its role."""
+    layers = (section(dynamic, "postgresql"), section(local, "postgresql"))
+    names = {name.lower() for role in ("primary", "replica") for name in section(by_role, f"parameters_{role}")}
+    given = {name.lower(): value for layer in layers for name, value in section(layer, "parameters").items()}
+    found: dict[str, object] = {"parameters": {name: given[name] for name in names & given.keys()}}
+    for key in ("pg_hba", "pg_ident"):
+        lines = layers[1].get(key) or layers[0].get(key)
+        if lines and by_role.keys() & {f"{key}_primary", f"{key}_replica"}:
+            found[key] = lines
+    return found
 
 
 def _with_zones(
@@ -120,6 +142,8 @@ def node_settings(
             "advertise": api.get("connect_address"),
             "allowlist": api.get("allowlist"),
             "allowlist_include_members": bool(api.get("allowlist_include_members")) or None,
+            # Health checks would present a certificate of another CA, which fails the handshake.
+            "client_certificates": False if api.get("verify_client") in {"optional", "required"} else None,
         },
         "postgresql": {
             "advertise": section(local, "postgresql").get("connect_address"),

@@ -25,11 +25,11 @@ _SECTIONS = {
     ),
     "ctl": (*_TLS, "insecure", "cacert"),
     "postgresql": ("listen", "connect_address", "proxy_address", "config_dir", "data_dir", "pgpass", "bin_dir"),
-    "citus": ("group", "database"),
+    "citus": ("group", "database", "databases"),
 }  # fmt: skip
 _PROGRAMS = ("pg_ctl", "initdb", "pg_controldata", "pg_basebackup", "postgres", "pg_isready", "pg_rewind")
 _KEYS: Mapping[str, tuple[str, ...]] = {
-    **{name: (name,) for name in ("name", "namespace", "scope", "thread_pool_size", "thread_stack_size")},
+    **{name: (name,) for name in ("name", "namespace", "scope", "site", "thread_pool_size", "thread_stack_size")},
     **{f"{section}_{name}": (section, name) for section, names in _SECTIONS.items() for name in names},
     **{f"postgresql_bin_{name}": ("postgresql", "bin_name", name) for name in _PROGRAMS},
     **{f"{s}_{name}": (s, "authentication", name) for s in ("restapi", "ctl") for name in ("username", "password")},

@@ -12,6 +12,7 @@ from appliance.features.adopt.rules.admission import NOT_KEPT
 from appliance.features.adopt.server import Server
 from appliance.postgres.config.settings import CONTROLLED, DEFAULTS, server_environment
 from appliance.postgres.config.ssl import CONTROLLED_WITH_TLS
+from appliance.postgres.util.files import read_text
 
 _HIDDEN = re.compile(r"(?<![\w./-])(/home/|/root/|/run/user/)|\bsudo\b")
 """What the node's systemd unit hides or forbids."""
@@ -49,8 +50,7 @@ def losses(config: NodeConfig, server: Server) -> Iterator[tuple[str, str]]:
             "adopt.logical_slots",
             f"the logical slots {', '.join(logical)} survive a failover only after `adopt finish`",
         )
-    if config.tls is not None and running["ssl"] == "on" and running["ssl_cert_file"] != str(config.tls.cert):
-        yield "adopt.certificate", f"clients get the certificate in `tls` instead of {running['ssl_cert_file']}"
+    yield from (("adopt.certificate", detail) for detail in _certificates(config, server))
     if "restapi.certfile" in config.adopt.not_kept and not config.http.tls:
         yield "adopt.https", "health checks change from HTTPS to HTTP, because node.yml has no `http.tls`"
     programs = (*section.callbacks.programs.values(), section.pre_promote or (), section.before_stop or ())
@@ -68,6 +68,19 @@ def losses(config: NodeConfig, server: Server) -> Iterator[tuple[str, str]]:
     if hidden := [what for what, text in used.items() if _HIDDEN.search(text)]:
         yield "adopt.sandbox", f"the node's unit hides home directories and forbids sudo; check {', '.join(hidden)}"
     yield from ((NOT_KEPT, detail) for detail in (*_settings(config, server), *_variables(config, server)))
+
+
+def _certificates(config: NodeConfig, server: Server) -> Iterator[str]:
+    assert config.adopt is not None
+    if config.tls is None:
+        return
+    keep = "to keep it, set tls.server_cert, tls.server_key and tls.server_ca"
+    present = server.data_dir / server.running["ssl_cert_file"]
+    future = config.tls.server_cert or config.tls.cert
+    if server.running["ssl"] == "on" and read_text(present) != read_text(future):
+        yield f"clients get the certificate {future} instead of {present}; {keep}"
+    if "restapi.certfile" in config.adopt.not_kept and config.http.tls and config.tls.server_cert is None:
+        yield f"health checks get the certificate {future} instead of Patroni's restapi.certfile; {keep}"
 
 
 def _settings(config: NodeConfig, server: Server) -> Iterator[str]:

@@ -137,8 +137,9 @@ def _settings(
     assert config.adopt is not None
     name, policy = config.name, read_policy(question.document or {})
     if not question.released:
-        proposed = read_policy(config.bootstrap.config).parameters
-        local = {**mapping.own_values(policy.parameters, proposed, server.running, tls=config.tls is not None), **local}
+        proposed = read_policy(config.bootstrap.config)
+        local = {**mapping.own_values(policy, proposed, server.running, tls=config.tls is not None), **local}
+        yield from (Check(NOT_KEPT, name, False, detail) for detail in mapping.lost_by_role(policy, proposed))
     settings = _future(config, policy, local, standby=server.standby)
     yield _trial(question, config, binaries, local, has_data=True)
     for key, new in (("hba", settings.hba), ("ident", settings.ident)):

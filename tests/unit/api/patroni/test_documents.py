@@ -13,7 +13,7 @@ from appliance.ha.model.observation import DirectorySeen, Pending
 from appliance.ha.model.reports import ReportSeen
 from tests.unit.api.building import HISTORY, LSN, TAKEN_S, member, published, report, seen, standby, state, witness
 
-IDENTITY = {"version": "4.1.4", "scope": "shop", "implementation": "pg-appliance 0.1.0"}
+IDENTITY = {"version": "5.0.0", "scope": "shop", "implementation": "pg-appliance 0.1.0"}
 
 
 def test_a_primary_in_full():

@@ -37,6 +37,13 @@ def test_a_switchover_to_anybody(trusted, node):
     assert answer == (200, 'Successfully switched over to "pg3"')
 
 
+@pytest.mark.parametrize(("candidate", "zone"), [("", "west"), ("pg3", "")])
+def test_a_switchover_to_a_site_chooses_in_that_zone_unless_it_has_a_candidate(trusted, node, candidate, zone):
+    node.answer = OperatorAnswer("refused", message="no member fits")
+    assert post(trusted, "/switchover", {"leader": "pg1", "site": "west", "candidate": candidate})[0] == 412
+    assert node.requests[0].wish == Switchover(candidate, "pg1", zone=zone)
+
+
 def test_a_switchover_that_ends_elsewhere(trusted, node):
     body = {"leader": "pg1", "member": "pg2"}
     answer = post(trusted, "/switchover", body, node, phase=Phase.DONE, primary="pg3")

@@ -5,10 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from appliance.cluster.config import read_policy
+from appliance.cluster.config import Policy, read_policy
 from appliance.features.adopt import mapping
 from appliance.features.adopt.managers import patroni_config
 from appliance.features.adopt.server import Server, command_line
+from appliance.frozen import replace
 from appliance.postgres.client.foreign_server import standby_name, synchronous_rule
 from appliance.postgres.config.originals import Originals, Upstream
 
@@ -87,8 +88,19 @@ def test_parameters_are_carried_over_unless_the_appliance_needs_its_own():
 def test_a_host_keeps_its_own_values_except_those_that_all_must_share():
     shared = {"work_mem": "7MB", "shared_buffers": "8GB", "max_connections": "200", "ssl_cert_file": "/a"}
     proposed = {"work_mem": "7MB", "jit": "off", "max_connections": "300", "ssl_cert_file": "/b"}
-    own = mapping.own_values(shared, proposed, {"shared_buffers": "128MB"}, tls=True)
+    own = mapping.own_values(
+        Policy(parameters=shared), Policy(parameters=proposed), {"shared_buffers": "128MB"}, tls=True
+    )
     assert own == {"jit": "off", "shared_buffers": "128MB"}
+
+
+def test_a_value_that_depends_on_the_role_is_never_a_hosts_own():
+    shared = Policy(parameters_primary={"statement_timeout": "30s"})
+    proposed = Policy(parameters={"statement_timeout": "10min"})
+    assert mapping.own_values(shared, proposed, {}, tls=False) == {}
+    (lost,) = mapping.lost_by_role(shared, proposed)
+    assert "statement_timeout depends on the role" in lost
+    assert list(mapping.lost_by_role(replace(shared, parameters=proposed.parameters), proposed)) == []
 
 
 def test_the_list_of_settings_hides_secrets():
