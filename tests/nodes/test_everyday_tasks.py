@@ -104,10 +104,16 @@ def switch_over(reader):
 def back_up_and_recover(reader):
     taken, listed = reader.next("Take a backup").split("\nstanza ")
     assert re.search(r"\d{8}-\d{6}F(_\d{8}-\d{6}I)?", taken)[0] in listed.split()
-    reader.sql("DROP TABLE orders")
+    reader.sql("ALTER TABLE orders ADD UNIQUE (id); CREATE TABLE lines (id int REFERENCES orders (id))")
+    reader.sql("CREATE VIEW recent AS TABLE orders")
+    reader.sql("DROP TABLE orders CASCADE")
     found = reader.next("Get a dropped table back")
     target = re.search(r" drop +shop +public\.orders .*(--to-lsn \S+ --timeline \d+)", found)[1]
     reader.next("Get a dropped table back", "--to-lsn 0/8049640 --timeline 1", target)
+    reader.next("Get a dropped table back")
+    assert (
+        reader.sql("SELECT count(*), (SELECT count(*) FROM pg_constraint WHERE contype = 'f') FROM recent") == "1000|1"
+    )
     assert reader.sql("SELECT count(*) FROM orders") == "1000"
 
 

@@ -18,6 +18,7 @@ from appliance.cli.client.api import Client
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import find_target
 from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.invoker import give_to_invoker
 from appliance.cli.term.output import Format, Table, emit, rendered, say
 from appliance.cli.term.progress import waiting
 from appliance.cluster.redaction import (
@@ -62,6 +63,7 @@ def report(file: str, output: Format, *, with_statements: bool = False) -> int:
             bundle.writestr(name, redacted(text, secrets))
             names.append(name)
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as written:
+        give_to_invoker(written.fileno())
         written.write(packed.getbuffer())
     if with_statements:
         say(sys.stderr, "appliance: the report contains SQL statements, which may have passwords; read it first")

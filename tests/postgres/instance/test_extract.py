@@ -191,3 +191,41 @@ def test_a_restore_removes_the_objects_of_an_upgrade_and_fires_no_trigger(shop):
     assert shop.sql(objects) != before
     assert detach(shop.server) == []
     assert shop.sql(objects) == before
+
+
+DEPENDENTS = """
+CREATE ROLE reader; CREATE TABLE rental (id serial PRIMARY KEY, parent int REFERENCES rental);
+INSERT INTO rental DEFAULT VALUES;
+CREATE TABLE payment (rental int REFERENCES rental, y int) PARTITION BY LIST (y);
+CREATE TABLE payment_1 PARTITION OF payment DEFAULT; CREATE TABLE unrelated (); CREATE VIEW other AS TABLE unrelated;
+CREATE VIEW "Größe" AS SELECT id FROM rental; CREATE VIEW above AS TABLE "Größe"; GRANT SELECT ON above TO reader;
+COMMENT ON VIEW above IS 'kept'; CREATE MATERIALIZED VIEW totals AS SELECT count(*) FROM above;
+CREATE UNIQUE INDEX ON totals (count); CREATE PUBLICATION feed FOR TABLE rental;
+CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
+CREATE TRIGGER instead INSTEAD OF INSERT ON above FOR EACH ROW EXECUTE FUNCTION skip();
+CREATE TRIGGER own BEFORE UPDATE ON rental FOR EACH ROW EXECUTE FUNCTION skip();
+CREATE FUNCTION newest() RETURNS rental LANGUAGE sql AS 'SELECT * FROM public.rental LIMIT 1';
+CREATE POLICY listed ON payment USING (rental IN (SELECT id FROM rental));
+ALTER TABLE payment ALTER rental SET DEFAULT nextval('rental_id_seq');
+"""
+
+
+def test_a_table_and_its_dependents_undo_a_drop_with_cascade(shop):
+    shop.sql(DEPENDENTS)
+    before = shop.dump("shop")
+    assert "dependents.sql has the SQL for" in shop.extract("rental", into="")
+    directory, conninfo = shop.site.output_dir(""), shop.server.named("shop").conninfo
+    shop.sql("DROP TABLE rental CASCADE")
+    subprocess.run([shop.binaries.tool("pg_restore"), "-d", conninfo, directory / "result"], check=True)
+    script = ["-1", "--set=ON_ERROR_STOP=1", "-f", directory / "dependents.sql"]
+    subprocess.run([shop.binaries.tool("psql"), conninfo, *script], check=True)
+    assert shop.dump("shop") == before
+    assert shop.sql("TABLE totals") == [(1,)]
+
+
+def test_an_extract_into_a_database_keeps_the_sql_of_the_tables_own_triggers_too(shop):
+    shop.sql(DEPENDENTS)
+    shop.extract("rental")
+    ((sql,),) = shop.sql("TABLE appliance_extract.dependents", "copy")
+    assert all(words in sql for words in ("TRIGGER own", "rental_parent_fkey", "payment_rental_fkey", 'public."Größe"'))
+    assert "unrelated" not in sql

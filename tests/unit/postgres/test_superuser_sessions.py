@@ -40,6 +40,7 @@ def sources():
             {
                 *("features/backup/jobs/drill.py", "features/integrity/task.py"),
                 *("features/backup/recovery/dump.py", "features/backup/recovery/pg_restore.py"),
+                "features/backup/recovery/dependents.py",
                 *(f"features/upgrade/jobs/{name}.py" for name in ("pg_upgrade", "rehearsal", "tend")),
             },
         ),

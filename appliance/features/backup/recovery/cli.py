@@ -27,8 +27,10 @@ from appliance.cli.handlers.operation import (
 )
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.invoker import give_to_invoker
 from appliance.cli.term.output import Table, emit
 from appliance.cli.term.progress import waiting
+from appliance.features.backup.rules.messages import DEPENDENTS, RESULT
 from appliance.input.times import EARLIEST
 from appliance.words import utc
 
@@ -43,7 +45,8 @@ def find(body: Document, manner: RunOptions) -> int:
     client, content = connect(), io.BytesIO()
     if (ended := _run(client, "find", body, manner)) is None:
         return Code.DONE
-    _download(client, ended["id"], content)
+    _download(client, ended["id"], RESULT, content)
+    _discard(client, ended["id"])
     found, repo = json.loads(content.getvalue()), " --repo 2" * (body["repo"] == 2)
     rows = [
         [
@@ -73,21 +76,34 @@ def extract(body: Document, file: Path | None, manner: RunOptions) -> int:
     if file is None:
         return carry_out(_change("extract", body), manner)
     client = connect()
+    if os.path.lexists(file) or str(file) == "-":
+        raise CommandError(Code.USAGE, f"--file: {file} must be a new file; choose another name")
     with _beside(file) as partial:
         if (ended := _run(client, "extract", body, manner)) is None:
             return Code.DONE
-        _download(client, ended["id"], partial)
-        os.fsync(partial.fileno())
+        _download(client, ended["id"], RESULT, partial)
         file.touch(0o600, exist_ok=False)
-        os.rename(partial.name, file)
-    return show_done({**ended, "message": f"wrote {file}; {ended['message']}"}, manner.output)
+        _install(partial, file)
+    message = f"wrote {file}; {ended['message']}"
+    if any(each["name"] == DEPENDENTS for each in _artifact(client, ended["id"])["files"]):
+        sql_file = file.with_name(f"{file.name}.{DEPENDENTS}")
+        with _beside(sql_file) as partial:
+            _download(client, ended["id"], DEPENDENTS, partial)
+            _install(partial, sql_file)
+        message = message.replace(f"; {DEPENDENTS} has", f"; {sql_file} has")
+    _discard(client, ended["id"])
+    return show_done({**ended, "message": message}, manner.output)
+
+
+def _install(partial: IO[bytes], file: Path) -> None:
+    give_to_invoker(partial.fileno())
+    os.fsync(partial.fileno())
+    os.rename(partial.name, file)
 
 
 @contextmanager
 def _beside(file: Path) -> Iterator[IO[bytes]]:
     """Yield a private file in the same directory, so that an unusable place fails before the restore."""
-    if os.path.lexists(file) or str(file) == "-":
-        raise CommandError(Code.USAGE, f"--file: {file} must be a new file; choose another name")
     code = Code.USAGE
     try:
         with tempfile.NamedTemporaryFile(dir=file.parent, prefix=".extract-", delete=False) as partial:
@@ -149,13 +165,11 @@ def _artifact(client: Client, operation: str) -> Document:
     return found
 
 
-def _download(client: Client, operation: str, file: IO[bytes]) -> None:
-    """Fetch the result, check it, and let its member remove it. A broken transfer continues where it stopped."""
-    (expected,), digest, problem = (
-        _artifact(client, operation)["files"],
-        hashlib.sha256(),
-        "it is incomplete or damaged",
-    )
+def _download(client: Client, operation: str, name: str, file: IO[bytes]) -> None:
+    """Fetch one file of the result, and check it. A broken transfer continues where it stopped."""
+    (expected,) = (each for each in _artifact(client, operation)["files"] if each["name"] == name)
+    digest = hashlib.sha256()
+    problem = "it is incomplete or damaged"
     path = f"{_BACKUPS}/results/{operation}"
 
     def write(part: bytes) -> None:
@@ -171,12 +185,17 @@ def _download(client: Client, operation: str, file: IO[bytes]) -> None:
         for endpoint in (each for each in [*client.endpoints] * 3 if file.tell() < expected["size_bytes"]):
             try:
                 problem = (
-                    call(endpoint, "GET", f"{path}?offset={file.tell()}", LOADING_LIMIT_S, sink=write).text("detail")
+                    call(endpoint, "GET", f"{path}?file={name}&offset={file.tell()}", LOADING_LIMIT_S, sink=write).text(
+                        "detail"
+                    )
                     or problem
                 )
             except NoAnswerError as error:
                 problem = f"{endpoint.shown}: {error}"
     if digest.hexdigest() != expected["sha256"]:
         raise CommandError(Code.FAILED, f"cannot download {path}: {problem}")
+
+
+def _discard(client: Client, operation: str) -> None:
     with suppress(CommandError):  # it also expires
-        client.change(path, {}, method="DELETE")
+        client.change(f"{_BACKUPS}/results/{operation}", {}, method="DELETE")

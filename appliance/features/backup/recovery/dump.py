@@ -17,14 +17,16 @@ from appliance.features.backup.jobs.proof import needs_other_databases, prove
 from appliance.features.backup.jobs.replay import Replay
 from appliance.features.backup.jobs.specs import Dump, Result, Site
 from appliance.features.backup.jobs.user_code import in_own_encoding, is_spellable, roll_back_prepared
+from appliance.features.backup.recovery.dependents import dependents_of, write_sql
 from appliance.features.backup.recovery.needs import NEEDS, SCHEMA, check_needs, needs_of
 from appliance.features.backup.recovery.omissions import large_object_columns, omissions
 from appliance.features.backup.recovery.open_copy import is_unchanged, replay_of
 from appliance.features.backup.recovery.opened import read_opened, stop_lsn
 from appliance.features.backup.recovery.outputs import listed_files, new_output_dir
+from appliance.features.backup.recovery.pg_restore import Archive
 from appliance.features.backup.recovery.rows import measure, save_views, stored_relations
 from appliance.features.backup.recovery.scope import Scope, chosen_tables, scope_of
-from appliance.features.backup.rules.messages import RESULT
+from appliance.features.backup.rules.messages import DEPENDENTS, RESULT
 from appliance.frozen import replace
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.database import Database
@@ -177,9 +179,26 @@ def write_dump(
             notes += [("also taken, because they are read", name) for name in counts.keys() - rows.keys()]
             _pg_dump(binaries, database, directory / SCHEMA, progress, "--schema-only")
     _pg_dump(binaries, database, directory / RESULT, progress, *options)
+    dependents = _dump_dependents(binaries, database, tables, directory, progress, into=into)
     what = f"{counted(sum(rows.values()), 'row')} of {counted(len(rows), 'table')} in " if tables else ""
     dumped = f"dumped {what}database {database.name!r} ({size((directory / RESULT).stat().st_size)})"
-    return [dumped, *grouped(notes), *omissions(database, scope, into=into)]  # a long result loses its end
+    return [dumped, *dependents, *grouped(notes), *omissions(database, scope, into=into)]  # a long result loses its end
+
+
+def _dump_dependents(
+    binaries: Binaries, database: Database, tables: list[str], directory: Path, progress: Progress, *, into: bool
+) -> list[str]:
+    """Return a note if there are any."""
+    if not (objects := dependents_of(database, tables, into=into)):
+        return []
+    schema = Archive(binaries, directory / "definitions", database, lambda: None)
+    # Unlike --schema-only, this has the refreshes of materialized views.
+    _pg_dump(binaries, database, schema.file, progress, "--section=pre-data", "--section=post-data", "--no-blobs")
+    written = write_sql(schema, objects, directory / DEPENDENTS)
+    schema.file.unlink()
+    place = "the table appliance_extract.dependents" if into else DEPENDENTS
+    what = counted(written, "dependent object")
+    return [f"{place} has the SQL for {what}, such as foreign keys and views"] if written else []
 
 
 def _pg_dump(binaries: Binaries, database: Database, file: Path, progress: Progress, *options: str) -> None:

@@ -10,12 +10,13 @@ from appliance.cluster.json_values import from_json
 from appliance.features.backup.jobs.notes import grouped
 from appliance.features.backup.jobs.specs import Load, Result, Site
 from appliance.features.backup.jobs.user_code import in_own_encoding, with_search_path, without_checks
+from appliance.features.backup.recovery.dependents import store_sql
 from appliance.features.backup.recovery.needs import NEEDS, SCHEMA, Needs, check_needs
 from appliance.features.backup.recovery.owners import Owners
 from appliance.features.backup.recovery.pg_restore import Archive, Entry, with_parts
 from appliance.features.backup.recovery.rows import fill_view, measure, stored_relations
 from appliance.features.backup.recovery.staging import drop_staging, staging_name
-from appliance.features.backup.rules.messages import RESULT
+from appliance.features.backup.rules.messages import DEPENDENTS, RESULT
 from appliance.frozen import replace
 from appliance.postgres.client.database import Database
 from appliance.postgres.client.search_path import names_of
@@ -125,6 +126,11 @@ def _fill(binaries: Binaries, database: Database, directory: Path, needs: Needs,
     for name, version in database.ask("SELECT extname, extversion FROM pg_extension"):
         if needs.versions.get(name, version) != version:
             notes.append(("extensions with another version", f"{name} {version} (was {needs.versions[name]})"))
+    if (directory / DEPENDENTS).exists():
+        try:
+            store_sql(database, directory / DEPENDENTS)
+        except PostgresError as error:
+            failed[DEPENDENTS] = _rejection(error)
     failed |= dict(_apply_settings(database, needs))
     problems = grouped(("rows are missing or differ in", name) for name in differing - installed)
     problems += (f"{name}: {error:.200}" for name, error in failed.items())

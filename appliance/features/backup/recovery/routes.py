@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 from fastapi import Query
 from pydantic import AfterValidator, Field
@@ -18,7 +18,7 @@ from appliance.api.v1.submission import BEGUN, RECORDED, begin_operation, record
 from appliance.cluster.backup.values import Selection
 from appliance.cluster.records import Right
 from appliance.features.backup.bodies import RepositoryBody
-from appliance.features.backup.rules.messages import RESULT, AskOutput
+from appliance.features.backup.rules.messages import AskOutput
 from appliance.features.backup.rules.recovery import CloseRequest, ExtractRequest, FindRequest, OpenRequest
 from appliance.node.features.transfer import PIECE_LIMIT_S
 from appliance.node.runtime.cluster_access import ReplicaError
@@ -117,21 +117,25 @@ async def close(asked: Submitted, body: CloseBody = CloseBody()) -> JSONResponse
 
 @router.get("/backups/results/{operation}", response_model=None, responses=_FILE, dependencies=[TOKEN])
 async def download_result(
-    operation: str, dispatcher: AtDesk, admin: SeesSecrets, offset: Annotated[int, Query(ge=0)] = 0
+    operation: str,
+    dispatcher: AtDesk,
+    admin: SeesSecrets,
+    offset: Annotated[int, Query(ge=0)] = 0,
+    file: Literal["result", "dependents.sql"] = "result",
 ) -> StreamingResponse:
     """Download the result of a find or an extract. `artifacts` in `GET /api/v1/backups` has its SHA-256."""
     if not admin:
         raise ProblemError(problem(403, "access.right", f"restored data need the scope {Right.ADMIN}"))
     artifacts = (each for each in dispatcher.gateway.published().state.backups.artifacts if each.operation == operation)
-    files = [(each.member, file.size_bytes) for each in artifacts for file in each.files if file.name == RESULT]
+    files = [(each.member, kept.size_bytes) for each in artifacts for kept in each.files if kept.name == file]
     if not files:
-        raise ProblemError(problem(404, "backup.not_open", f"operation {operation} keeps no result"))
+        raise ProblemError(problem(404, "backup.not_open", f"operation {operation} keeps no {file}"))
     member, size_bytes = files[0]
 
     async def pieces(at: int) -> AsyncIterator[bytes]:
         with suppress(ReplicaError):  # the client sees a body that is shorter than announced
             while at < size_bytes and not dispatcher.closed:
-                asked = dispatcher.gateway.fetch(member, AskOutput(operation, RESULT, at), PIECE_LIMIT_S)
+                asked = dispatcher.gateway.fetch(member, AskOutput(operation, file, at), PIECE_LIMIT_S)
                 if not (piece := await asyncio.shield(asyncio.wrap_future(asked))):
                     return
                 at += len(piece)

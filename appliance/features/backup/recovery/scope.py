@@ -125,13 +125,13 @@ def scope_of(database: Database, read: Reader, tables: Sequence[str]) -> Scope:
     if not tables:
         return Scope()
     mentions = list(_mentions(database))
-    needs, reads = (_graph([*database.ask(sql), *mentions]) for sql in (_NEEDS, _READS))
+    needs, reads = (graph_of([*database.ask(sql), *mentions]) for sql in (_NEEDS, _READS))
     filled = {_RELATION + oid for oid in tables}
     queries = database.column(_NAMING_COLUMNS, oid_array(tables))
     named = {each for sql in queries for (each,) in read(sql)}
     while True:
-        objects = _reachable(needs, filled | named)
-        more = _reachable(reads, filled | {each for each in objects if each.startswith((_FUNCTION, _EXTENSION))})
+        objects = reachable(needs, filled | named)
+        more = reachable(reads, filled | {each for each in objects if each.startswith((_FUNCTION, _EXTENSION))})
         if more == filled:
             return Scope(frozenset(objects), frozenset(_relations(filled)))
         filled = more
@@ -158,14 +158,14 @@ def _mentions(database: Database) -> Iterator[tuple[str, str]]:
                 yield from ((function, each) for each in places[schema])
 
 
-def _graph(edges: Iterable[Sequence[str]]) -> dict[str, list[str]]:
+def graph_of(edges: Iterable[Sequence[str]]) -> dict[str, list[str]]:
     graph = defaultdict[str, list[str]](list)
     for source, target in edges:
         graph[source].append(target)
     return graph
 
 
-def _reachable(graph: Mapping[str, Sequence[str]], start: set[str]) -> set[str]:
+def reachable(graph: Mapping[str, Sequence[str]], start: set[str]) -> set[str]:
     found, new = set(start), start
     while new := {target for source in new for target in graph.get(source, ())} - found:
         found |= new

@@ -7,6 +7,7 @@ from appliance.cluster.citus.points import ConsistentPoint
 from appliance.frozen import frozen
 
 RESULT = "result"
+DEPENDENTS = "dependents.sql"
 """The file of a find or an extract that the API offers."""
 
 
