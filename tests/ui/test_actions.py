@@ -1,12 +1,13 @@
 """Each action of the page: not without a token, and not before its checks were shown."""
 
+import re
 import signal
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.harness.operating import configured, do
-from tests.ui.browser import held, looked_at, says, token_of, unlock
+from tests.ui.browser import PHONE, held, looked_at, says, token_of, unlock
 
 
 @pytest.fixture
@@ -60,7 +61,8 @@ def test_without_the_right_nothing_happens_even_if_the_buttons_are_forced(cluste
     for action in ("Switch over", "Pause", "Restart pending", "Reinit"):
         forced(action, "authentication failed")
     unlock(page, token)
-    says(page, "#said", "Unlocked")
+    says(page, "#said", "This token can only view")
+    expect(page.locator("#actions button:disabled")).to_have_count(4)
     forced("Pause", "permission denied: reader from 127.0.0.1 has scope read")
     assert (node.get("operations"), node.view()["pause"]) == (before, None)
 
@@ -86,7 +88,11 @@ def test_pause_and_resume_also_through_another_member(cluster, page):
     begin(page, "Pause")
     page.get_by_label("For", exact=True).fill("soon")
     says(page, "#answer", "✗ Refused for: ")
+    for bare in ("30", "0"):
+        page.get_by_label("For", exact=True).fill(bare)
+        says(page, "#answer", "add a unit")
     page.get_by_label("For", exact=True).fill("30min")
+    says(page, "#checks", "disabled until 20")
     page.get_by_label("Reason").fill("storage <b>migration</b>")
     confirm(page)
     says(page, "#verdict", "paused, no failover")
@@ -130,3 +136,53 @@ def test_restart_pending(cluster, page):
     expect(page.locator("td", has_text="restart pending")).to_have_count(3)
     do(cluster.primary(), "restart", "--all", "--pending", "--rolling")
     cluster.wait_whole()
+
+
+def test_an_open_dialog_checks_again_after_the_primary_has_changed(cluster, page):
+    begin(page, "Switch over")
+    says(page, "#answer", "Checks passed")
+    do(cluster.primary(), "switchover")
+    cluster.wait_whole()
+    says(page, "#answer", "Refused")
+    expect(page.locator("#confirm")).to_be_disabled()
+
+
+def test_a_refusal_names_the_dialogs_field_instead_of_an_option(cluster, page):
+    do(cluster.primary(), "pause")
+    try:
+        begin(page, "Switch over")
+        says(page, "#answer", "name a target (the field “To”)")
+    finally:
+        do(cluster.primary(), "resume")
+
+
+def test_a_revoked_token_locks_the_page(cluster, visit):
+    node = cluster.primary()
+    page = visit(node)
+    unlock(page, token_of(node, "leaver", "operate"))
+    says(page, "#said", "Unlocked")
+    do(node, "tokens", "revoke", "leaver")
+    page.get_by_role("button", name="Pause…").evaluate("button => button.click()")
+    says(page, "#said", "revoked")
+    page.keyboard.press("Escape")
+    expect(page.get_by_label("Token")).to_be_visible()
+    expect(page.locator("#actions button:disabled")).to_have_count(4)
+
+
+def test_maintenance_is_not_green_and_has_its_reason_and_end(cluster, visit):
+    primary, standby = cluster.primary(), cluster.standbys()[0]
+    page = visit(primary)
+    do(primary, "maintenance", "on", standby.name, "--for", "1h", "--reason", "new disk")
+    try:
+        says(page, "#notice", "is in maintenance by")
+        expect(page.locator("#notice")).to_contain_text(re.compile(r"until 20\d\d-.*: new disk"))
+        expect(page.locator("header")).to_have_class("paused")
+        assert "(new disk)" in primary.command("status").stdout
+        looked_at(page, "maintenance")
+        page.set_viewport_size(PHONE)
+        looked_at(page, "maintenance-phone")
+    finally:
+        do(primary, "maintenance", "off", standby.name)
+    cluster.wait_whole()
+    times = page.locator("#events time").all_inner_texts()
+    assert times == sorted(times, reverse=True)

@@ -57,15 +57,15 @@ def test_the_blocker_and_the_new_primary_are_shown(cluster, visit, terminal):  #
         offer.click()
         expect(page.get_by_label("Token")).to_be_focused()
         unlock(page, token_of(viewer, "onlooker", "read"))
-        says(page, "#said", "Unlocked")
+        says(page, "#said", "This token can only view")
         offer.click()
-        says(page, "#answer", "Refused")
-        expect(page.locator("#confirm")).to_be_disabled()
-        page.locator("#cancel").click()
+        expect(page.get_by_role("dialog")).to_be_hidden()
+        says(page, "#said", "enter a token with the scope operate")
         page.locator("#lock").click()
 
         unlock(page, token_of(viewer, "on-call", "operate"))
         says(page, "#said", "Unlocked")
+        page.set_viewport_size(PHONE)
         offer.click()
         says(page, "#answer", f"process {pid} (role app, idle in transaction")
         is_connected = f"SELECT 1 FROM pg_stat_activity WHERE pid = {pid}"
@@ -73,7 +73,12 @@ def test_the_blocker_and_the_new_primary_are_shown(cluster, visit, terminal):  #
         with page.expect_request("**/activity/terminate?*dry_run=false*") as sent:
             page.locator("#confirm").click()
         assert sent.value.post_data_json["began"] > 0
-        says(page, "#said", f"terminated process {pid}")
+        says(page, "#answer", f"terminated process {pid}")
+        expect(page.locator("#answer")).to_be_in_viewport()
+        expect(page.locator("#confirm")).to_be_hidden()
+        looked_at(page, "terminated-phone")
+        page.get_by_role("button", name="Close").click()
+        page.set_viewport_size(DESK)
         assert not primary.order(is_connected)
         expect(page.get_by_role("button", name="Terminate the blocker")).to_have_count(0)
     cluster.wait_until(lambda: viewer.view()["verdict"] == "healthy", 40, "the queue has ended")

@@ -14,6 +14,7 @@ from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
 from appliance.cluster.json_values import to_json
 from appliance.cluster.records import PAGE_CHECKS, Change, Event, Operation, OperationKind, Phase
 from appliance.cluster.redaction import hidden_event
+from appliance.cluster.values import Rest
 from appliance.frozen import frozen
 from appliance.ha.model.reports import Report
 from appliance.status.cluster import Applied, ClusterView, cluster_view
@@ -84,7 +85,7 @@ class Overview:
     subjects: str
     """the health of the application and of the cluster, unless `summary` already says it"""
     notice: str
-    """a note on stale data, a pause, or what a primary election is waiting for; usually empty"""
+    """a note on stale data, a pause, maintenance, or what a primary election is waiting for; usually empty"""
     paused: bool
     problems: tuple[Finding, ...]
     primary: str | None
@@ -128,6 +129,7 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
     present, state = CurrentStatus.at(published, now_s), published.state
     view = cluster_view(published, now_s, features=features)
     unix_s, standby = published.wall_time + present.age_s, standby_shown(view)
+    is_electing = state.election is not None and view.verdict != "stale" and view.pause is None
     return Overview(
         name=view.name,
         cluster_id=published.raft.cluster_id,
@@ -138,7 +140,7 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
         verdict=view.verdict,
         summary=view.summary,
         subjects=_subjects(view),
-        notice=_notice(view) or (published.leader_says if state.election else ""),
+        notice=published.leader_says if is_electing else _notice(view),
         paused=view.pause is not None,
         problems=view.problems,
         primary=view.primary,
@@ -149,7 +151,7 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
         operations=tuple(_progress(present, o, features) for o in state.operations if not o.phase.ended),
         leadership=_leadership(history_view(present), _moment(unix_s)),
         trends=_trends(published.recent.samples),
-        events=tuple(map(hidden_event, state.events[: -EVENTS_SHOWN - 1 : -1])),
+        events=_events(state.events),
         backups=features.page("backups", view.backup) if view.backup else None,
         slots=(features.page("slots", to_json(view.logical_slots)) or ()) if view.logical_slots else (),
         zones=zones_shown(view),
@@ -159,6 +161,12 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
         routers="".join(features.page("routers", {"routers": to_json(view.routers)}) or ()) if view.routers else "",
         activity=features.page("activity", present) if present.policy.activity.enabled else None,
     )
+
+
+def _events(events: Sequence[Event]) -> tuple[Event, ...]:
+    """A finding is recorded some time after it has begun, so the order of the log is not that of time."""
+    by_time = sorted(events[-EVENTS_SHOWN:], key=lambda event: event.at)
+    return tuple(map(hidden_event, reversed(by_time)))
 
 
 def _moment(unix_s: float) -> str:
@@ -177,10 +185,15 @@ def _notice(view: ClusterView) -> str:
         return (
             f"{view.node} has no quorum. This is its last known state, from {when}; the cluster may have changed since."
         )
-    if (pause := view.pause) is None:
-        return ""
-    until = f" until {_moment(pause.until_unix_s)}" if pause.until_unix_s else ""
-    return f"Paused by {pause.requester}{until}{f': {pause.reason}' if pause.reason else ''}"
+    notes = [] if view.pause is None else [f"Paused{_terms(view.pause)}"]
+    notes += [f"{m.name} ({m.state}) is in maintenance{_terms(m.maintenance)}" for m in view.members if m.maintenance]
+    return ". ".join(notes)
+
+
+def _terms(rest: Rest) -> str:
+    until = f" until {_moment(rest.until_unix_s)}" if rest.until_unix_s else ", without an end"
+    reason = f": {rest.reason}" if rest.reason else ""
+    return f" by {rest.requester}{until}{reason}"
 
 
 def _lease(present: CurrentStatus) -> LeaseShown:

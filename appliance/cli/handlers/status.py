@@ -162,10 +162,14 @@ def _member(member: Mapping[str, Any], raft: Mapping[str, Any]) -> list[str]:
 
 def _pause(rest: Mapping[str, Any]) -> str:
     """Describe a cluster pause (R17)."""
+    return f"{_terms(rest, '`appliance resume`')}: automatic failover and restarts are disabled"
+
+
+def _terms(rest: Mapping[str, Any], open_end: str) -> str:
     until = rest["until_unix_s"]
-    end = f"until {utc_datetime(until):%Y-%m-%d %H:%M:%SZ}" if until else "until `appliance resume`"
+    end = f"{utc_datetime(until):%Y-%m-%d %H:%M:%SZ}" if until else open_end
     why = f" ({rest['reason']})" if rest["reason"] else ""
-    return f"{end}, by {rest['requester']}{why}: automatic failover and restarts are disabled"
+    return f"until {end}, by {rest['requester']}{why}"
 
 
 def _state(member: Mapping[str, Any]) -> str:
@@ -265,6 +269,8 @@ def _vouching(view: Document) -> str:
 def _facts(view: Document) -> Iterator[str]:
     if view["pause"] is not None:
         yield f"Paused      {_pause(view['pause'])}"
+    for member in (each for each in view["members"] if each["maintenance"]):
+        yield f"Maintenance {member['name']} {_terms(member['maintenance'], 'an operator ends it')}"
     lease = view["lease"]
     left = "" if lease["left_s"] is None else f", {lease['left_s']:.1f} s left"
     if leader_of(view) != view["primary"]:

@@ -19,6 +19,7 @@ from appliance.ha.model.checks import Check, refusal
 from appliance.ha.model.conflicts import Conflicts, Outcome
 from appliance.ha.model.replicas import quorum_problem
 from appliance.ha.model.reports import FRESH_S, ReportSeen
+from appliance.words import utc
 
 
 def removal_checks(
@@ -91,8 +92,9 @@ def maintenance_checks(
     return tuple(checks)
 
 
-def pause_checks(state: ClusterState) -> tuple[Check, ...]:
-    detail = "automatic failover and PostgreSQL restarts are disabled until the cluster is resumed"
+def pause_checks(state: ClusterState, until_unix_s: float | None) -> tuple[Check, ...]:
+    end = "the cluster is resumed" if until_unix_s is None else utc(until_unix_s)
+    detail = f"automatic failover and PostgreSQL restarts are disabled until {end}"
     if not (idle := conflicts.PAUSE.idle_check(state)).ok:
         return (idle,)
     return (

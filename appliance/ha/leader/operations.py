@@ -96,7 +96,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
     ),
     OperationSpec(
         requests.Pause,
-        lambda _, context: maintenance.pause_checks(context.state),
+        lambda request, context: maintenance.pause_checks(context.state, request.until_unix_s),
         maintenance.pause_command,
         conflicts=conflicts.PAUSE,
     ),

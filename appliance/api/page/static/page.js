@@ -15,6 +15,7 @@ const HOME = new URL("..", location).href.slice(0, -1);
 const view = {}; // the overview fields received so far
 const link = { url: HOME, heardMs: 0, trouble: "", stream: null };
 let token = ""; // kept in memory only
+let mayOperate = false; // a token with the scope read only shows the page
 let followed; // the ID of the last operation that this page started
 
 // Elements
@@ -44,6 +45,7 @@ function fill(parent, ...children) {
     if (!old) parent.append(node);
     else if (old.isEqualNode(node)) return;
     else if (old.nodeName !== node.nodeName || node instanceof Text) old.replaceWith(node);
+    else if (old.dataset?.blocker !== node.dataset?.blocker) old.replaceWith(node); // a focused button keeps its target
     else {
       for (const name of old.getAttributeNames()) if (!node.hasAttribute(name)) old.removeAttribute(name);
       for (const { name, value } of node.attributes) old.setAttribute(name, value);
@@ -65,7 +67,7 @@ function drawHead() {
   const age = ageS() < 120 ? `${Math.round(ageS())} s` : `${Math.floor(ageS() / 60)} min`;
   const trouble = link.trouble || (view.node && ageS() * 1000 > SILENT_MS ? "trying another member" : "");
   if (!view.node && !trouble) return;
-  const tone = trouble ? "stale" : view.paused && view.verdict === "healthy" ? "paused" : view.verdict;
+  const tone = trouble ? "stale" : view.notice && view.verdict === "healthy" ? "paused" : view.verdict;
   const verdict = `${SIGNS[tone]} ${trouble || view.summary}`;
   const others = view.verdict === "stale" ? view.members.filter((m) => m.name !== view.node) : [];
   const links = others.flatMap((m) => [" ", html("a", { href: `${m.url}/ui/` }, m.name)]);
@@ -409,11 +411,11 @@ function drawEvents() {
 }
 
 function drawActions() {
-  $("unlock").hidden = Boolean(token);
+  $("unlock").hidden = mayOperate;
   const omitted = [view.paused ? "Pause" : "Resume", !blockers().length && TERMINATE];
   const offered = Object.keys(ACTIONS).filter((name) => !omitted.includes(name));
   fill($("actions"),
-    offered.map((name) => html("button", { "data-action": name, disabled: !(token && view.node) && "" }, `${name}…`)),
+    offered.map((name) => html("button", { "data-action": name, disabled: !(mayOperate && view.node) && "" }, `${name}…`)),
     token && html("button", { id: "lock" }, "Lock"));
 }
 
@@ -452,16 +454,20 @@ function tick() {
   clearTimeout(tick.next);
   drawHead();
   drawLease();
+  checkAgain();
   tick.next = setTimeout(tick, TICK_MS);
 }
 
 // Following the cluster
 
 /** Sends a request with the cluster ID, which lets other members allow it across origins (serving.py). */
-function ask(url, path, { query, headers, ...options }) {
+async function ask(url, path, { query, headers, ...options }) {
   const search = new URLSearchParams({ cluster_id: view.cluster_id ?? "", ...query });
   const who = token ? { authorization: `Bearer ${token}` } : {};
-  return fetch(`${url}/api/v1/${path}?${search}`, { cache: "no-store", ...options, headers: { ...who, ...headers } });
+  const sent = !headers?.authorization && token;
+  const response = await fetch(`${url}/api/v1/${path}?${search}`, { cache: "no-store", ...options, headers: { ...who, ...headers } });
+  if (response.status === 401 && sent && sent === token) forget("✗ The token was revoked or has expired.");
+  return response;
 }
 
 /** Reads the stream until it ends or stalls; true if it ended normally. EventSource cannot send a token. */
@@ -546,6 +552,7 @@ const ACTIONS = {
     request: ["PUT", "pause"],
     meaning: "Disables automatic failover and restarts.",
     fields: () => [typed("For", "for", "e.g. 30min; empty means until resumed"), reason()],
+    mistake: (body) => /^[\d. ]+$/.test(body.for) && "For: add a unit, as in 30min or 2h",
   },
   "Resume": {
     request: ["DELETE", "pause"],
@@ -566,10 +573,10 @@ const ACTIONS = {
   },
 };
 
-let order = null; // the dialog's request: { name, fixed, body }; replaced for each check
+let order = null; // the dialog's request: { name, fixed, body, situation, isSubmitted }; replaced for each check
 
 function begin(name, blocker) {
-  if (blocker && !token) { // unlike the other buttons, the one in a problem is never disabled
+  if (blocker && !mayOperate) { // unlike the other buttons, the one in a problem is never disabled
     fill($("said"), `${name}: enter a token with the scope operate first.`);
     return $("token").focus();
   }
@@ -578,6 +585,8 @@ function begin(name, blocker) {
   fill($("question"), `${name}: ${view.name}`);
   fill($("meaning"), (view.standby && inStandbyCluster) || meaning);
   fill($("confirm"), name);
+  fill($("cancel"), "Cancel");
+  $("confirm").hidden = $("again").hidden = false;
   fill($("checks"));
   $("fields").replaceChildren(...fields());
   $("dialog").showModal();
@@ -592,6 +601,15 @@ function withdraw() {
   if (!$("dialog").open || $("confirm").disabled || !isWithdrawn(order)) return;
   $("confirm").disabled = true;
   drawAnswer(WITHDRAWN);
+}
+
+const situation = () => JSON.stringify([
+  view.primary, view.verdict, view.paused, link.trouble, view.operations?.length, view.members?.map((m) => [m.role, m.state]),
+]);
+
+/** The result of a check holds only for the cluster that it has seen. */
+function checkAgain() {
+  if ($("dialog").open && !order.isSubmitted && order.situation !== situation()) check();
 }
 
 /** Sends the request; the outcome is yes, no or unknown. It is never retried, on this node or another. */
@@ -611,19 +629,31 @@ async function send({ name, body }, dryRun) {
 
 const OUTCOMES = { yes: ["healthy", "Checks passed"], no: ["critical", "Refused"], unknown: ["stale", "Outcome unknown"] };
 
+/** The node words its answers for the command line. Name this dialog's field, or say where the option is. */
+function forThePage(words) {
+  const reworded = (option, name) => {
+    const label = $(`field-${name}`)?.labels[0].textContent;
+    return label ? `the field “${label}”` : `the command line's \`${option}\``;
+  };
+  const parts = words.split("`").map((part, index) => (index % 2 ? part : part.replace(/(?<![\w-])--([a-z][a-z-]*)/g, reworded)));
+  return withCode(parts.join("`"));
+}
+
 function drawAnswer({ outcome, words, checks }) {
-  fill($("answer"), signed(...OUTCOMES[outcome]), withCode(words));
+  fill($("answer"), signed(...OUTCOMES[outcome]), forThePage(words));
   fill($("checks"), checks.sort((a, b) => a.ok - b.ok).map(({ ok, candidate, detail, code }) =>
-    html("li", {}, signed(ok ? "healthy" : "critical", candidate || "cluster"), withCode(`${detail} `), !ok && quiet(code))));
+    html("li", {}, signed(ok ? "healthy" : "critical", candidate || "cluster"), forThePage(`${detail} `), !ok && quiet(code))));
 }
 
 /** Runs a dry run. Only a checked request can be confirmed, and responses to earlier checks are ignored. */
 async function check(afterMs = 0) {
-  const asked = (order = { ...order, body: { ...Object.fromEntries(new FormData($("order"))), ...order.fixed } });
+  const body = { ...Object.fromEntries(new FormData($("order"))), ...order.fixed };
+  const asked = (order = { ...order, body, situation: situation(), isSubmitted: false });
   $("confirm").disabled = true;
   fill($("answer"), "checking…");
   await new Promise((typedOut) => setTimeout(typedOut, afterMs));
-  const answer = order === asked && (await send(asked, true));
+  const mistake = ACTIONS[asked.name].mistake?.(body);
+  const answer = mistake ? { outcome: "no", words: mistake, checks: [] } : order === asked && (await send(asked, true));
   if (order !== asked) return;
   drawAnswer(answer);
   $("confirm").disabled = answer.outcome !== "yes";
@@ -632,6 +662,7 @@ async function check(afterMs = 0) {
 
 async function carryOut() {
   const asked = order;
+  asked.isSubmitted = true;
   $("confirm").disabled = true;
   fill($("answer"), "submitting…");
   const answer = await send(asked, false);
@@ -639,25 +670,43 @@ async function carryOut() {
   fill($("said"), `${asked.name}: ${accepted && !ACTIONS[asked.name].isImmediate ? "accepted" : answer.words}`);
   followed = answer.id;
   if (order !== asked) return;
-  if (accepted) $("dialog").close();
-  else drawAnswer(answer);
+  if (!accepted) drawAnswer(answer);
+  else if (ACTIONS[asked.name].isImmediate) drawDone(answer.words);
+  else $("dialog").close();
+}
+
+/** The dialog stays open, because on a phone the rest of the page is far from the button that has opened it. */
+function drawDone(words) {
+  fill($("answer"), signed("healthy", "Done"), words);
+  fill($("checks"));
+  fill($("cancel"), "Close");
+  $("confirm").hidden = $("again").hidden = true;
+  $("cancel").focus();
 }
 
 async function unlock() {
   const shown = $("token").value.trim();
   const options = { headers: { authorization: `Bearer ${shown}` }, signal: AbortSignal.timeout(ANSWER_MS) };
-  const response = await ask(link.url, "tokens", options).catch(() => null); // this route needs a token
-  if (!response?.ok) return fill($("said"), response?.status === 401 ? "✗ Invalid token." : "? No response.");
+  // A dry run changes nothing, and needs the same scope as the actions.
+  const response = await ask(link.url, "pause", { ...options, method: "DELETE", query: { dry_run: true } }).catch(() => null);
+  if (!response || response.status === 429) return fill($("said"), "? No response.");
+  if (response.status === 401) return fill($("said"), "✗ Invalid token.");
   [token, $("token").value] = [shown, ""];
-  fill($("said"), "Unlocked until this page is closed.");
+  mayOperate = response.status !== 403;
+  fill($("said"), mayOperate ? "Unlocked until this page is closed." : "This token can only view. Actions need the scope operate.");
   drawActions();
-  $("actions").firstChild.focus();
+  if (mayOperate) $("actions").firstChild.focus();
+}
+
+function forget(words) {
+  token = "";
+  mayOperate = false;
+  fill($("said"), words);
+  drawActions();
 }
 
 function lock() {
-  token = "";
-  fill($("said"), "Locked.");
-  drawActions();
+  forget("Locked.");
   $("token").focus();
 }
 
