@@ -123,6 +123,8 @@ class Policy:
     """derived from the hosts; `parameters` includes those that the operator has not set"""
     roles: Mapping[str, Role] = field(default_factory=dict)
     databases: Mapping[str, Database] = field(default_factory=dict)
+    accepted_findings: Mapping[str, str] = field(default_factory=dict)
+    """the operator's reasons for findings of `doctor`, by CODE or CODE@MEMBER"""
 
     def of_standby_leader(self) -> "Policy":
         """Return the policy with the standby leader's own settings in place of those of other standbys."""
@@ -215,7 +217,10 @@ _TOP: Mapping[str, Setting] = {
     "synchronous_node_count": Setting("synchronous_node_count", read.count, since_format=1),
     "commit_wait": Setting("commit_wait", read.choice("auto", "required", "off"), since_format=4),
     "pooled_sessions": Setting(
-        "pooled_sessions", read.choice("pin", "refuse", "report", "off"), since_format=5, later=LaterValues(6, _pinning)
+        "pooled_sessions",
+        read.choice("pin", "refuse", "report", "off"),
+        since_format=5,
+        later=(LaterValues(6, _pinning),),
     ),
     "drain_timeout": Setting("drain_timeout_s", read.drain_timeout_s, since_format=5),
     "api_certificates": Setting("api_certificates", read.choice("members", "any"), since_format=5),
@@ -225,9 +230,10 @@ _TOP: Mapping[str, Setting] = {
         "synchronous_cross_site", read.choice("any", "prefer_remote", "prefer_local"), since_format=2
     ),
     "failsafe_mode": Setting("failsafe_mode", read.flag, since_format=1),
-    "slots": Setting("slots", read.slots, since_format=1, later=LaterValues(2, _logical_slots)),
+    "slots": Setting("slots", read.slots, since_format=1, later=(LaterValues(2, _logical_slots),)),
     "ignore_slots": Setting("ignore_slots", read.ignored, since_format=1),
     "member_slots_ttl": Setting("member_slots_ttl_s", duration_s, since_format=1),
+    "accepted_findings": Setting("accepted_findings", read.reasons, since_format=7),
     **declared_policy.SETTINGS,
 }
 _FAILOVER: Mapping[str, Setting] = {

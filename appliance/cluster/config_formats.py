@@ -44,8 +44,9 @@ def _added_in(document: Mapping[str, object], number: int) -> Iterator[str]:
         came_with_section = _SECTION_FORMATS.get(key.rpartition(".")[0]) == number
         if setting.since_format == number and not came_with_section:
             yield key
-        if setting.later is not None and setting.later.since_format == number:
-            yield from setting.later.keys(key, value)
+        for later in setting.later:
+            if later.since_format == number:
+                yield from later.keys(key, value)
 
 
 # A stored log must replay with the same refusals. The rest of this file keeps their texts, and needs no new entries.

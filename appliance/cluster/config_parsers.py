@@ -53,7 +53,7 @@ class Setting(NamedTuple):
     read: Reader
     since_format: int
     """the first state format that has it; a new setting takes a format that no release uses yet"""
-    later: LaterValues | None = None
+    later: tuple[LaterValues, ...] = ()
 
 
 class ConfigError(ValueError):
@@ -253,6 +253,19 @@ def parameters(key: str, value: object) -> Mapping[str, str]:
     if not isinstance(value, Mapping):
         raise ConfigError(f"{key}: expected parameter names with values")
     return {str(name): _parameter(f"{key}.{name}", v) for name, v in value.items()}
+
+
+def reasons(key: str, value: object) -> Mapping[str, str]:
+    """Parse the findings that an operator accepts, each with its reason."""
+    example = f"write for example '{key}.host.swappiness=the hosts have no swap'"
+    if not isinstance(value, Mapping):
+        raise ConfigError(f"{key}: expected finding codes with reasons; {example}")
+    for name, reason in value.items():
+        if not re.fullmatch(r"[a-z_]+(\.[a-z0-9_]+)+(@[^@]+)?", name):
+            raise ConfigError(f"{key}: {name!r} is not in the form CODE or CODE@MEMBER; {example}")
+        if not isinstance(reason, str) or not reason.strip() or not reason.isprintable():
+            raise ConfigError(f"{key}.{name}: needs a reason, as one line of text; {example}")
+    return dict(value)
 
 
 def _parameter(key: str, value: object) -> str:

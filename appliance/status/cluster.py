@@ -236,6 +236,8 @@ class ClusterView:
     """set from `adopt release` until `adopt finish`"""
     notices: tuple[Finding, ...]
     """findings with the severity `advice`, which do not affect `verdict`"""
+    accepted_findings: dict[str, str]
+    """the operator's reasons for findings of `doctor`, by CODE or CODE@MEMBER"""
     zones: tuple[ZoneView, ...]
     lost: tuple[LostView, ...]
     """the data directories that are kept after a zone failover, or after another site has taken over"""
@@ -290,6 +292,7 @@ def cluster_view(
         can_lose=spare,
         problems=found,
         notices=advice,
+        accepted_findings=dict(present.policy.accepted_findings),
         progressing=bool(published.progress.progressing(now_s)),
         system_identifier=state.system_identifier,
         primary=state.primary,

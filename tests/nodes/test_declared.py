@@ -147,3 +147,25 @@ def test_declarations_take_effect_with_icu_and_per_grant_inheritance():
         node.order("CREATE ROLE report IN ROLE pg_monitor")
         do(node, "config", "set", "roles.report.inherit=false", "databases.north.locale=sv-SE")
         assert node.order("SELECT pg_has_role('report', 'pg_monitor', 'usage'), 'z' < 'ä'", "north") == [(False, True)]
+
+
+def test_a_roles_parameters_and_an_accepted_finding_are_set_with_the_command_line(cluster):
+    node = cluster.primary()
+    do(node, "config", "set", "roles.batch.password=generated", "roles.batch.parameters.statement_timeout=30s")
+    do(node, "config", "set", "roles.batch.parameters.app.key=0123", "activity.exempt_roles=[batch, typo]")
+    with psycopg.connect(dsn(node, "--dbname", "postgres", user="batch")) as connection:
+        shown = connection.execute("SELECT current_setting('statement_timeout'), current_setting('app.key')")
+        assert shown.fetchone() == ("30s", "0123")
+    assert "0123" not in json.dumps(node.get("config")["document"])
+
+    def findings(code):
+        return [each for each in json.loads(node.command("doctor", "-o", "json").stdout) if each["code"] == code]
+
+    def names_the_typo():
+        return any(each["detail"].endswith("primary: role typo") for each in findings("activity.exemptions"))
+
+    cluster.wait_until(names_the_typo, LIMIT_S, "doctor reports the unknown role")
+    do(node, "config", "set", f"accepted_findings.host.watchdog@{node.name}=a container")
+    accepted = [each["member"] for each in findings("host.watchdog") if each["severity"] == "accepted"]
+    assert accepted == [node.name]
+    do(node, "config", "set", "accepted_findings=null", "activity.exempt_roles=null", "roles.batch=null")

@@ -334,9 +334,15 @@ def patch_of(settings: Sequence[str]) -> dict[str, object]:
         if not key or not equals:
             raise CommandError(Code.USAGE, f"{setting!r} is not in the form KEY=VALUE, such as synchronous_mode=quorum")
         *sections, name = _parts(key)
-        is_text = len(sections) == 2 and sections[1] in {*PARAMETER_SECTIONS, "recovery_conf"}
+        is_parameter = len(sections) > 1 and sections[-1] in {*PARAMETER_SECTIONS, "recovery_conf"}
+        is_parameter = is_parameter and len(sections) == (3 if sections[0] == "roles" else 2)
         try:
-            value = read_single(text, booleans=False) if is_text else read_value(text, text_in=PARAMETER_SECTIONS)
+            if sections == ["accepted_findings"]:
+                value: object = None if text == "null" else text
+            elif is_parameter:
+                value = read_single(text, booleans=False)
+            else:
+                value = read_value(text, text_in=PARAMETER_SECTIONS)
         except InputError as error:
             raise CommandError(Code.USAGE, f"{key}: {text!r:.80} is not a valid YAML value: {error}") from None
         inner = patch
@@ -356,4 +362,8 @@ def _parts(key: str) -> list[str]:
     parts = key.split(".")
     if parts[0] == "postgresql" and len(parts) > 2 and parts[1].startswith("parameters"):
         return [*parts[:2], ".".join(parts[2:])]
+    if parts[0] == "roles" and len(parts) > 3 and parts[2] == "parameters":
+        return [*parts[:3], ".".join(parts[3:])]
+    if parts[0] == "accepted_findings":
+        return key.split(".", 1)
     return parts

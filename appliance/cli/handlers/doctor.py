@@ -1,5 +1,6 @@
 """`appliance doctor`: report current problems and latent faults of the cluster and of each host."""
 
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -9,11 +10,20 @@ from appliance.cli.handlers.status import drift_words
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted
 from appliance.cli.term.progress import waiting
+from appliance.cluster.json_values import to_json
+from appliance.node.routing.pgbouncer_version import parse_version
 from appliance.words import counted
 
 Found = Mapping[str, Any]
-_SIGNS = {"ok": ("✓", "good"), "advice": ("·", "dim"), "degraded": ("!", "warn"), "critical": ("✗", "bad")}
-_ORDER = {"degraded": 1, "advice": 2, "ok": 3}
+_SIGNS = {
+    "ok": ("✓", "good"),
+    "accepted": ("·", "dim"),
+    "advice": ("·", "dim"),
+    "degraded": ("!", "warn"),
+    "critical": ("✗", "bad"),
+}
+_ORDER = {"degraded": 1, "advice": 2, "accepted": 3, "ok": 4}
+_NO_PROBLEM = frozenset({"ok", "accepted", "advice"})
 
 
 def doctor(output: Format, *, everything: bool = False) -> int:
@@ -22,7 +32,7 @@ def doctor(output: Format, *, everything: bool = False) -> int:
     view = client.cluster()
     with waiting("checking every host"):
         found = [*cluster_findings(view), *_hosts(client, view), *_routers(client, view), *_tuning(client)]
-    found = _without_repeats(found, view)
+    found = with_acceptances(_without_repeats(found, view), view)
     found.sort(key=lambda each: _ORDER.get(each["severity"], 0))
     rows = [[f["member"] or "-", f["code"], f["severity"], f["detail"], f["remedy"]] for f in found]
     text = finding_lines(found, everything=everything)
@@ -44,6 +54,31 @@ def _without_repeats(found: list[Found], view: Found) -> list[Found]:
         for each in found
         if each in in_status or reported.isdisjoint({(each["member"], each["code"]), ("", each["code"])})
     ]
+
+
+def with_acceptances(found: Sequence[Found], view: Found) -> list[Found]:
+    """Mark the findings that the operator has accepted, and report each acceptance that has no effect.
+
+    A current problem of the cluster cannot be accepted, and neither can a host whose checks are unknown.
+    """
+    reasons = view.get("accepted_findings", {})  # a node of 0.6.0 sends none
+    refused = {"host.unasked", *(problem["code"] for problem in view["problems"])}
+    unused = set(reasons)
+    result: list[Found] = []
+    for finding in found:
+        keys = [key for key in (f"{finding['code']}@{finding['member']}", finding["code"]) if key in reasons]
+        is_acceptable = finding["code"] not in refused
+        if is_acceptable:
+            unused -= set(keys)
+        if keys and is_acceptable and finding["severity"] != "ok":
+            result.append({**finding, "severity": "accepted", "remedy": f"accepted: {reasons[keys[0]]}"})
+        else:
+            result.append(finding)
+    for key in sorted(unused):
+        why = "a current problem cannot be accepted" if key.partition("@")[0] in refused else "it matches no finding"
+        remedy = f"remove it with `appliance config set {shlex.quote(f'accepted_findings.{key}=null')}`"
+        result.append(_finding("", "config.accepted_findings", "advice", f"{key} is accepted, but {why}", remedy))
+    return result
 
 
 def reported_findings(view: Found) -> Iterator[Found]:
@@ -113,18 +148,26 @@ def _host_checks(client: Client, member: Found, *, is_own: bool) -> Found:
 
 
 def _routers(client: Client, view: Found) -> Iterator[Found]:
-    """Routers are not trusted, so all findings about them are advice."""
+    """Routers are not trusted, so findings about them are advice, unless one role can act as another."""
     if not (view.get("routers") or {}).get("connected"):
         return
-    from appliance.node.routing.pgbouncer_checks import router_checks  # other commands import this module too
+    from appliance.node.routing.pgbouncer_checks import role_check, router_checks  # slow to import
 
     try:
-        routers = client.read("/api/v1/routers")["routers"]
+        listed = client.read("/api/v1/routers")
     except CommandError as error:
         detail = f"the routers' PgBouncers could not be checked: {error}"
         yield _finding("", "host.pgbouncer_advisories", "advice", detail, "run `appliance router list`")
         return
-    for router in (each for each in routers if each["state"] != "lost"):
+    roles = {token["id"]: len(token["roles"]) for token in listed["tokens"]}
+    for router in (each for each in listed["routers"] if each["state"] != "lost"):
+        exposure = role_check(
+            parse_version(f"PgBouncer {router['pgbouncer']}"),
+            roles.get(router["token"], 0),
+            is_pooled=not router.get("not_pooled"),
+            is_patched=router.get("pgbouncer_patched", False),
+        )
+        yield from host_findings(f"router {router['name']}", [to_json(exposure)])
         for check in router_checks(router["pgbouncer"], router.get("pgbouncer_update", "")):
             severity = "ok" if check.ok else "advice"
             yield _finding(f"router {router['name']}", check.code, severity, check.detail, check.remedy)
@@ -154,7 +197,7 @@ def host_findings(member: str, checks: Sequence[Found]) -> Iterator[Found]:
 
 
 def is_problem(finding: Found) -> bool:
-    return finding["severity"] not in {"ok", "advice"}
+    return finding["severity"] not in _NO_PROBLEM
 
 
 def described(finding: Found) -> str:
@@ -173,7 +216,7 @@ def finding_lines(found: Sequence[Found], *, everything: bool = False) -> list[s
         details = entries.setdefault((finding["severity"], finding["code"], finding["remedy"]), {})
         details.setdefault(finding["detail"].removeprefix(f"{finding['member']}: "), []).append(finding["member"])
     lines = []
-    for (severity, _, remedy), details in entries.items():
+    for (severity, code, remedy), details in entries.items():
         if severity == "ok" and not everything:
             continue
         sign = painted(*_SIGNS.get(severity, _SIGNS["critical"]))
@@ -181,10 +224,12 @@ def finding_lines(found: Sequence[Found], *, everything: bool = False) -> list[s
             names = ", ".join(filter(None, dict.fromkeys(members)))
             lines.append(f"{' ' if number else sign} {described({'member': names, 'detail': detail})}")
         if severity != "ok" and remedy:
-            lines.append(f"    {remedy}")
+            lines.append(f"    {remedy} [{code}]")
     advice = sum(severity == "advice" for severity, _, _ in entries)
+    accepted = sum(severity == "accepted" for severity, _, _ in entries)
     passed = sum(finding["severity"] == "ok" for finding in found)
-    totals = [counted(sum(len(each) for key, each in entries.items() if key[0] not in {"ok", "advice"}), "problem")]
+    totals = [counted(sum(len(each) for key, each in entries.items() if key[0] not in _NO_PROBLEM), "problem")]
     totals += [counted(advice, "suggestion")] if advice else []
+    totals += [f"{accepted} accepted"] if accepted else []
     totals += [f"{counted(passed, 'check')} passed{'' if everything else ' (--all lists them)'}"] if passed else []
     return [*lines, ", ".join(totals)]

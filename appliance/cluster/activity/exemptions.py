@@ -1,4 +1,4 @@
-"""Read and write the names of the databases, sequences and subscriptions that have no findings.
+"""Read and write the names of the databases, roles, sequences and subscriptions that have no findings.
 
 The parts of a name are separated by dots, and are case-sensitive. A part with a dot or a double quote in it is written
 in double quotes, as in SQL.
@@ -31,10 +31,17 @@ def quoted(part: str) -> str:
 
 
 def databases(key: str, value: object) -> tuple[str, ...]:
-    """A database's name has one part, so its dots need no quotes."""
-    texts = _texts(key, value, "staging")
+    return _single_names(key, _texts(key, value, "staging"), "DATABASE")
+
+
+def roles(key: str, value: object) -> tuple[str, ...]:
+    return _single_names(key, _texts(key, value, "reports"), "ROLE")
+
+
+def _single_names(key: str, texts: list[str], form: str) -> tuple[str, ...]:
+    """Such a name has one part, so its dots need no quotes."""
     names = [split_name(text) if re.fullmatch(_QUOTED, text) else (text,) for text in texts]
-    return tuple(name for (name,) in _checked(key, texts, names, "DATABASE"))
+    return tuple(name for (name,) in _checked(key, texts, names, form))
 
 
 def sequences(key: str, value: object) -> tuple[Name, ...]:

@@ -24,6 +24,8 @@ class ActivityPolicy:
     sequence_used_share: float | None = 0.9
     exempt_databases: tuple[str, ...] = ()
     """these have no findings, and neither have their sequences and subscriptions"""
+    exempt_roles: tuple[str, ...] = ()
+    """their old transactions, waits and errors are no findings; the waits that they cause for other roles are"""
     exempt_sequences: tuple[exemptions.Name, ...] = ()
     """each is a database, a schema and a sequence"""
     exempt_subscriptions: tuple[exemptions.Name, ...] = ()
@@ -61,6 +63,7 @@ SETTINGS: Mapping[str, Setting] = {
     "failing_subscription": Setting("activity.failing_subscription_s", _duration_s, since_format=5),
     "sequence_used": Setting("activity.sequence_used_share", _share, since_format=5),
     "exempt_databases": Setting("activity.exempt_databases", exemptions.databases, since_format=6),
+    "exempt_roles": Setting("activity.exempt_roles", exemptions.roles, since_format=7),
     "exempt_sequences": Setting("activity.exempt_sequences", exemptions.sequences, since_format=6),
     "exempt_subscriptions": Setting("activity.exempt_subscriptions", exemptions.subscriptions, since_format=6),
 }

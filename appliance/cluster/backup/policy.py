@@ -60,7 +60,7 @@ def _with_several_times(key: str, value: object) -> Iterator[str]:
         yield key
 
 
-SEVERAL_TIMES = LaterValues(3, _with_several_times)
+SEVERAL_TIMES = (LaterValues(3, _with_several_times),)
 """A schedule with more than one time of day."""
 
 

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from graphlib import CycleError, TopologicalSorter
 from typing import Any, TypeVar
 
@@ -26,6 +27,7 @@ _NAME = re.compile(r"(?! )[^\x00-\x1f\x7f-\x9f\u2028\u2029\ud800-\udfff]+(?<! )"
 _NAME_BYTES = 63
 """PostgreSQL truncates a longer name, which could then be that of another object."""
 _DATE = re.compile(r"([1-9][0-9]{3})-(0[1-9]|1[0-2])-([0-9]{2})")
+_PARAMETER = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,62}(\.[A-Za-z_][A-Za-z0-9_]{0,62})*")
 _RESERVED_ROLE = re.compile(r"postgres|public|none|pg_.*|appliance_.*")
 
 
@@ -92,16 +94,25 @@ def _role(**settings: Any) -> Role:
     return Role(flags=flags, **settings)
 
 
-def _with_default_role(key: str, roles: object) -> Iterator[str]:
-    for name, role in sorted(roles.items()) if isinstance(roles, Mapping) else ():
-        if isinstance(role, Mapping) and "default_role" in role:
-            yield f"{key}.{name}.default_role"
+def _parameters(key: str, value: object) -> dict[str, str]:
+    found: dict[str, str] = {}
+    for name, text in read.parameters(key, value).items():
+        if not _PARAMETER.fullmatch(name):
+            raise ConfigError(f"{key}: {name!a:.80} is not the name of a parameter")
+        if name.lower() in {"role", "session_authorization"}:
+            raise ConfigError(f"{key}.{name}: use default_role instead")
+        if name.lower() in found:
+            raise ConfigError(f"{key}.{name}: is set twice; parameter names are not case-sensitive")
+        if not text.isprintable():
+            raise ConfigError(f"{key}.{name}: the value has a control character; write it on one line")
+        found[name.lower()] = text
+    return found
 
 
-def _with_connect(key: str, databases: object) -> Iterator[str]:
-    for name, database in sorted(databases.items()) if isinstance(databases, Mapping) else ():
-        if isinstance(database, Mapping) and "connect" in database:
-            yield f"{key}.{name}.connect"
+def _having(setting: str, key: str, objects: object) -> Iterator[str]:
+    for name, entry in sorted(objects.items()) if isinstance(objects, Mapping) else ():
+        if isinstance(entry, Mapping) and setting in entry:
+            yield f"{key}.{name}.{setting}"
 
 
 SETTINGS: Mapping[str, Setting] = {
@@ -115,9 +126,10 @@ SETTINGS: Mapping[str, Setting] = {
             password=_password,
             member_of=_objects(Membership),
             default_role=_name,
+            parameters=_parameters,
         ),
         since_format=2,
-        later=LaterValues(5, _with_default_role),
+        later=(LaterValues(5, partial(_having, "default_role")), LaterValues(7, partial(_having, "parameters"))),
     ),
     "databases": Setting(
         "databases",
@@ -132,7 +144,7 @@ SETTINGS: Mapping[str, Setting] = {
             connect=_objects(Membership),
         ),
         since_format=2,
-        later=LaterValues(7, _with_connect),
+        later=(LaterValues(7, partial(_having, "connect")),),
     ),
 }
 

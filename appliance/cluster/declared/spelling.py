@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 
 from appliance.cluster import spelling
+from appliance.cluster.config import merged
 from appliance.cluster.declared.values import FLAGS
 
 _NESTED = frozenset({"member_of", "schemas", "extensions", "connect"})
@@ -41,6 +42,9 @@ def _entry(key: str, present: object, given: Mapping[str, object], notes: list[s
     for name, value in given.items():
         if name in _NESTED:
             settings[name] = objects(f"{key}.{name}", settings.get(name), value, notes, whole=whole)
+        elif name == "parameters" and isinstance(value, Mapping):
+            before = settings.get(name)
+            settings[name] = merged(before if isinstance(before, Mapping) else {}, value, any_case=True) or None
         else:
             settings[name] = _SPELLINGS.get(name, spelling.text)(value)
     return {name: value for name, value in settings.items() if value is not None}

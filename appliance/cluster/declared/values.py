@@ -10,6 +10,8 @@ FLAGS = ("login", "superuser", "createdb", "createrole", "replication", "bypassr
 GENERATED, NO_PASSWORD = "generated", "none"
 NO_DEFAULT_ROLE = "none"
 """PostgreSQL reserves this name."""
+DEFAULT = "default"
+"""The value that removes a role's own parameter, as in `SET name TO DEFAULT`."""
 DROPS_SINCE_FORMAT = 3
 ROLLBACK_REASON = "rollback to version "
 
@@ -45,6 +47,8 @@ class Role:
     member_of: Mapping[str, Membership] = field(default_factory=dict)
     default_role: str | None = None
     """the role that its sessions act as, and that owns what they create"""
+    parameters: Mapping[str, str] = field(default_factory=dict)
+    """for its sessions in all databases, by lower-case name"""
 
 
 @frozen

@@ -11,6 +11,7 @@ from appliance.features.activity.blind_spots import blind_spots
 from appliance.features.activity.log_errors import is_client_error, read_failures
 from appliance.features.activity.rules import failures, findings, words
 from appliance.features.activity.rules.error_kinds import Nature
+from appliance.features.activity.rules.exempting import without_exempt_roles
 from appliance.features.activity.rules.locks import Tree, blocker_trees
 from appliance.features.activity.rules.queues import LockQueues
 from appliance.features.activity.rules.sample import FIRST_USER_OID, Failure, Sample, Totals
@@ -94,6 +95,8 @@ class Sampler:
         self.recent: tuple[tuple[Sample, float], ...] = ()
         """the samples of the last period, each with the seconds that it stands for"""
         self.databases: tuple[str, ...] = ()
+        self.missing_roles: list[str] = []
+        """the exempted ones that do not exist"""
         self.sampled_s = -math.inf
         self.primary_since_s = math.inf
         """the time of the first complete sample outside recovery"""
@@ -148,14 +151,15 @@ class Sampler:
             self._failures += news if was_following else ()  # otherwise they can be of any age
         if (totals := sample.totals) is None:
             return
-        found = self._failures
+        found, clients = without_exempt_roles(policy, self._failures, totals.clients)
         self._failures = []
+        self.missing_roles = sorted(set(policy.exempt_roles) - sql.existing_roles(self._monitor, policy.exempt_roles))
         refused = {each.role for each in found if each.kind.nature is Nature.LOGIN}
         self.transactions.observe(
             totals.counters,
             found,
             now_s,
-            clients=totals.clients,
+            clients=clients,
             closed_databases=totals.closed_databases,
             roles=sql.existing_roles(self._monitor, refused),
             home=self._monitor.database,

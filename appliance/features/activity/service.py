@@ -163,7 +163,9 @@ class ActivityService(Service):
         judged = set[str]()
         if checked_s >= 0:
             judged |= {"transaction.prepared", "subscription.failing"}
-            unmatched = exempting.unmatched(policy, self._databases(), sampler.subscriptions.names, watch.missing)
+            unmatched = exempting.unmatched(
+                policy, self._databases(), sampler.subscriptions.names, watch.missing, sampler.missing_roles
+            )
             load = replace(load, unmatched_exemptions=tuple(unmatched))
         if checked_s >= _FAILURES_KNOWN_S or policy.failed_transactions_share is None:
             judged.add("transactions.failing")

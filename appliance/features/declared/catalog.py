@@ -23,6 +23,10 @@ SELECT pg_get_userbyid(member), pg_get_userbyid(roleid), (SELECT rolname FROM pg
   j ->> 'inherit_option', j ->> 'set_option'
 FROM pg_auth_members AS m, to_json(m) AS j
 """
+_ROLE_SETTINGS = """
+SELECT pg_get_userbyid(setrole), lower(option_name), option_value
+FROM pg_db_role_setting, pg_options_to_table(setconfig) WHERE setdatabase = 0 AND setrole <> 0
+"""
 _DATABASES = """
 SELECT datname, pg_get_userbyid(datdba), datconnlimit, pg_encoding_to_char(encoding),
   CASE j ->> 'datlocprovider' WHEN 'i' THEN 'icu' WHEN 'b' THEN 'builtin' ELSE 'libc' END,
@@ -102,6 +106,10 @@ def roles(session: PrimarySession) -> dict[str, Role]:
         name: Role(False, {flag: on == "t" for flag, on in zip(FLAGS, flags, strict=True)}, int(limit), until)
         for name, limit, until, *flags in session.ask(_ROLES)
     }
+
+
+def role_settings(session: PrimarySession) -> dict[tuple[str, str], str]:
+    return {(role, name): value for role, name, value in session.ask(_ROLE_SETTINGS)}
 
 
 def verifiers(session: PrimarySession) -> dict[str, str]:

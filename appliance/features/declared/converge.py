@@ -20,10 +20,6 @@ EVERYTHING = "roles and databases"
 _OPTIONS = ("lock_timeout=2s",)
 """Applications queue behind a statement that waits for a lock."""
 _END_SESSIONS = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = $1"
-_DEFAULT_ROLES = """
-SELECT pg_get_userbyid(setrole), substr(entry, 6) FROM pg_db_role_setting, unnest(setconfig) AS entry
-WHERE setdatabase = 0 AND starts_with(entry, 'role=')
-"""
 
 
 class OutdatedError(Exception):
@@ -118,8 +114,8 @@ class Round:
         self._settle(session, lambda: rules.role_steps(roles, catalog.roles(session)))
         self._settle(session, lambda: self._password_steps(catalog.verifiers(session)))
         self._settle(session, lambda: rules.membership_steps(roles, catalog.roles(session), catalog.grants(session)))
-        if any(role.default_role for role in roles.values()):
-            self._settle(session, lambda: rules.default_role_steps(roles, _default_roles(session)))
+        if any(role.default_role or role.parameters for role in roles.values()):
+            self._settle(session, lambda: rules.setting_steps(roles, catalog.role_settings(session)))
         self._settle(session, lambda: rules.database_steps(databases, catalog.databases(session)))
         self._grant_access(session)
         self.open_to_all = access.open_to_all(databases, catalog.access(session))
@@ -224,7 +220,3 @@ class Round:
             self.unlogged |= dict.fromkeys(absent_paths({}, {name: self.policy.databases[name]}))
         self.on_change(step)
         return ""
-
-
-def _default_roles(session: PrimarySession) -> dict[str, str]:
-    return {row[0]: row[1] for row in session.ask(_DEFAULT_ROLES)}

@@ -6,6 +6,7 @@ from dataclasses import field
 from appliance.cluster import old_texts
 from appliance.cluster.declared.policy import newly_absent
 from appliance.cluster.declared.values import (
+    DEFAULT,
     DROPS_SINCE_FORMAT,
     NO_DEFAULT_ROLE,
     Database,
@@ -19,9 +20,12 @@ from appliance.cluster.state import ClusterState
 from appliance.features.declared import locales
 from appliance.features.declared.locales import Locale, folded
 from appliance.frozen import frozen
+from appliance.postgres.client.search_path import names_of
 
 _INVALID = -2
 """The connection limit of a database after an interrupted DROP DATABASE."""
+_QUOTED_LISTS = frozenset({"search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"})
+"""PostgreSQL would take one literal with commas for a single element of these lists."""
 UNFINISHED = 2**31 - 1
 """The connection limit that marks a new, closed database until its privileges are set, also across a failover."""
 
@@ -94,12 +98,28 @@ def withdrawal_steps(wanted: Mapping[str, Role], found: Mapping[str, Role]) -> I
                 yield Step(f"{key}.{flag}", "withdraw the attribute", f"{alter} NO{flag.upper()}")
 
 
-def default_role_steps(wanted: Mapping[str, Role], found: Mapping[str, str]) -> Iterator[Step]:
+def setting_steps(wanted: Mapping[str, Role], found: Mapping[tuple[str, str], str]) -> Iterator[Step]:
+    """`found` has the settings that apply in all databases, by role and lower-case name."""
     for name, role in wanted.items():
-        if role.default_role is not None and role.default_role != found.get(name, NO_DEFAULT_ROLE):
+        alter = f"ALTER ROLE {quoted(name)}"
+        if role.default_role is not None and role.default_role != found.get((name, "role"), NO_DEFAULT_ROLE):
             change = "RESET role" if role.default_role == NO_DEFAULT_ROLE else f"SET role = {quoted(role.default_role)}"
-            sql = f"ALTER ROLE {quoted(name)} {change}"
-            yield Step(f"roles.{name}.default_role", "set the default role", sql)
+            yield Step(f"roles.{name}.default_role", "set the default role", f"{alter} {change}")
+        for parameter, value in role.parameters.items():
+            key = f"roles.{name}.parameters.{parameter}"
+            present = found.get((name, parameter))
+            if value.lower() == DEFAULT:
+                if present is not None:
+                    yield Step(key, "reset the parameter", f"{alter} RESET {quoted(parameter)}")
+            elif present is None or _elements(parameter, present) != _elements(parameter, value):
+                literals = ", ".join(map(_literal, _elements(parameter, value)))
+                yield Step(key, "set the parameter", f"{alter} SET {quoted(parameter)} = {literals}")
+
+
+def _elements(parameter: str, value: str) -> list[str]:
+    if parameter not in _QUOTED_LISTS:
+        return [value]
+    return names_of(value) or [""]
 
 
 def role_steps(wanted: Mapping[str, Role], found: Mapping[str, Role]) -> Iterator[Step]:

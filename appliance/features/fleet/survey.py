@@ -26,6 +26,7 @@ class _Status:
     row: Row
     applied_index: int
     member_urls: Mapping[str, str]
+    view: Document
 
 
 class Survey:
@@ -57,6 +58,7 @@ class Survey:
             return status.row
         hosts = [in_background(partial(self._host, *member, endpoints)) for member in status.member_urls.items()]
         found = (*status.row.findings, *(finding for host in hosts for finding in host.result()))
+        found = tuple(doctor.with_acceptances(found, status.view))
         problems = sorted(filter(doctor.is_problem, found), key=severity)
         health = "degraded" if problems and status.row.health == "healthy" else status.row.health
         return replace(status.row, health=health, detail=first_of([*map(doctor.described, problems)]), findings=found)
@@ -74,7 +76,7 @@ class Survey:
         found = doctor.cluster_findings(view) if self._check_hosts else doctor.reported_findings(view)
         urls = {str(m["name"]): source.url if m["name"] == view["node"] else str(m["api_url"]) for m in view["members"]}
         row = replace(row_of(name, narrowed(view, self._only)), findings=tuple(map(_as_text, found)))
-        return _Status(row, int(view["applied"]["index"]), urls)
+        return _Status(row, int(view["applied"]["index"]), urls, view)
 
     def _host(self, member: str, url: str, endpoints: Sequence[Endpoint]) -> list[Document]:
         def parse(host: Document, _source: Endpoint) -> list[Document]:

@@ -161,6 +161,8 @@ class Status:
     """why its pooled ports give each client its own server connection"""
     blocked: bool = False
     """one of its ports does not serve its clients; `problem` says why"""
+    pgbouncer_patched: bool = False
+    """the result of `pgbouncer_updates.is_patched`"""
 
 
 @frozen
@@ -194,6 +196,8 @@ class RouterView:
     """restart: its program file was replaced; offered: apt has an update; none: apt has none; or unknown"""
     not_pooled: str = ""
     """why its pooled ports give each client its own server connection; empty if they pool by transaction"""
+    pgbouncer_patched: bool = False
+    """the distribution has fixed CVE-2026-145683 in its PgBouncer"""
 
 
 _KINDS: Mapping[str, type] = {kind.__name__: kind for kind in (Directory, View, Grant, Pinned, Refusal, Hello, Status)}

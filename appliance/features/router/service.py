@@ -366,5 +366,6 @@ def _describe(peer: Peer) -> RouterView:
         client_sslmode=text(status.client_sslmode),
         pinned=None if status.pinned is None else _count(status.pinned),
         pgbouncer_update=text(status.pgbouncer_update),
+        pgbouncer_patched=status.pgbouncer_patched is True,
         not_pooled=text(status.not_pooled, 300),
     )

@@ -12,6 +12,7 @@ OPERATE_KEYS = (
     "synchronous_mode_strict", "synchronous_node_count", "synchronous_cross_site", "commit_wait", "failsafe_mode",
     "failover.*", "zones", "zone_failover.*", "slots", "ignore_slots", "member_slots_ttl", "logical_slots.*",
     "backup.*", "integrity.*", "activity.*", "postgresql.basebackup", "postgresql.use_pg_rewind",
+    "accepted_findings",
 )  # fmt: skip
 
 TUNING_PARAMETERS: Mapping[str, tuple[str, ...]] = {

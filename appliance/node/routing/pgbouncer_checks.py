@@ -7,7 +7,14 @@ from pathlib import Path
 from typing import assert_never
 
 from appliance.node.routing.console import Console
-from appliance.node.routing.pgbouncer_updates import LISTS_VALID_DAYS, Update, update_for
+from appliance.node.routing.pgbouncer_updates import (
+    LISTS_VALID_DAYS,
+    ROLE_ADVISORY,
+    ROLE_ADVISORY_FIXED,
+    Update,
+    is_patched,
+    update_for,
+)
 from appliance.node.routing.pgbouncer_version import Version, parse_version, why_untested
 from appliance.node.routing.sessions import STATEMENTS
 from appliance.postgres.util.errors import PostgresError
@@ -23,7 +30,13 @@ def pgbouncer_checks(socket_dir: Path, port: int) -> tuple[HostCheck, ...]:
         with closing(Console(socket_dir, port)) as console:
             banner = "".join(row["version"] for row in console.run("SHOW VERSION"))
             settings = {row["key"]: row["value"] for row in console.run("SHOW CONFIG")}
-            return tuple(evaluate(banner, settings, update_for(console.pid)))
+            users = console.run("SHOW USERS")
+            entries = [row for row in (*console.run("SHOW DATABASES"), *users) if row["name"] != "pgbouncer"]
+            modes = {settings["pool_mode"], *(row["pool_mode"] for row in entries)}
+            is_pooled = not modes.isdisjoint({"transaction", "statement"})
+            roles = sum(row["name"] != "pgbouncer" for row in users)
+            exposure = role_check(parse_version(banner), roles, is_pooled=is_pooled, is_patched=is_patched(console.pid))
+            return (*evaluate(banner, settings, update_for(console.pid)), exposure)
     except PostgresError as error:
         return (_unknown(str(error)),)
 
@@ -55,6 +68,21 @@ def router_checks(pgbouncer: str, update: str) -> Iterator[HostCheck]:
     yield from _untested(version)
     known = Update(update) if update in list(Update) else Update.UNKNOWN
     yield _update_check(name, known, _RESTART_ROUTER)
+
+
+def role_check(version: Version, roles: int, *, is_pooled: bool, is_patched: bool) -> HostCheck:
+    """With one role, there is no other whose connection a client could get, so that is only advice."""
+    code = "host.pgbouncer_roles"
+    name = f"PgBouncer {'.'.join(map(str, version))}"
+    if version >= ROLE_ADVISORY_FIXED or is_patched:
+        return HostCheck(code, True, f"{name} has the fix for {ROLE_ADVISORY}", "")
+    if not is_pooled:
+        return HostCheck(code, True, f"{name} does not pool by transaction, so {ROLE_ADVISORY} does not apply", "")
+    detail = f"{name} lets one role run SQL as another ({ROLE_ADVISORY})"
+    if roles < 2:
+        detail += "; it admits only one role so far"
+    remedy = "install 1.26.2, for example from PGDG, or a package with the fix, and stop and start PgBouncer"
+    return HostCheck(code, False, detail, remedy, advice=roles < 2)
 
 
 def _untested(version: Version) -> Iterator[HostCheck]:

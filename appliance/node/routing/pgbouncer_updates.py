@@ -1,9 +1,11 @@
 """Find out whether a running PgBouncer lacks an update that its own host already has or knows of.
 
 There is no list of advisories here: it would be outdated within weeks, and distributions fix them without raising the
-version. No result means that a PgBouncer is free of vulnerabilities.
+version. Only ROLE_ADVISORY is checked, because it defeats the separation of roles. No result means that a PgBouncer is
+free of vulnerabilities.
 """
 
+import gzip
 import os
 import re
 import time
@@ -16,6 +18,10 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.subprocesses import run
 
 _PACKAGED = "/usr/sbin/pgbouncer"
+ROLE_ADVISORY = "CVE-2026-145683"
+"""In transaction pooling, a client can run SQL as the role of another pool."""
+ROLE_ADVISORY_FIXED = (1, 26, 2)
+_PACKAGE_CHANGELOG = "/usr/share/doc/pgbouncer/changelog.Debian.gz"
 _APT_LISTS = Path("/var/lib/apt/lists")
 _DPKG_STATUS = Path("/var/lib/dpkg/status")
 LISTS_VALID_DAYS = 30
@@ -45,6 +51,15 @@ def update_for(pid: int) -> Update:
         with suppress(OSError):
             return package_update(_APT_LISTS.stat().st_mtime, _DPKG_STATUS.stat().st_mtime, time.time())
     return Update.UNKNOWN
+
+
+def is_patched(pid: int) -> bool:
+    """Return whether the process runs the installed package, and its changelog names ROLE_ADVISORY."""
+    try:
+        with gzip.open(_PACKAGE_CHANGELOG) as changelog:
+            return os.readlink(f"/proc/{pid}/exe") == _PACKAGED and ROLE_ADVISORY.encode() in changelog.read()
+    except (OSError, EOFError):
+        return False
 
 
 def package_update(lists_changed_s: float, packages_changed_s: float, now_s: float) -> Update:

@@ -275,3 +275,25 @@ def test_pg_read_all_data_reads_the_credentials_that_the_warning_names(one):
     assert one.value("SELECT current_user") == "readers"
     assert one.value("SELECT rolpassword FROM pg_authid WHERE rolname = 'shop'").startswith("SCRAM-SHA-256$")
     assert one.value("SELECT umoptions FROM pg_user_mapping") == "{password=clear}"
+
+
+def test_a_role_gets_its_parameters_and_keeps_the_others(one):
+    def in_force(*names):
+        with psycopg.connect(host=str(one.root), port=one.port, user="postgres", autocommit=True) as connection:
+            (config,) = connection.execute("SELECT rolconfig FROM pg_roles WHERE rolname = 'shop'").fetchone()
+        return [dict(line.split("=", 1) for line in config).get(name) for name in names]
+
+    parameters = {
+        "Statement_Timeout": "30s",
+        "search_path": '"$user", "A, b", public',
+        "timezone": "Europe/Berlin",
+        "jit": False,
+        "app.note": "it's a \\; DROP ROLE shop",
+    }
+    settled(one, {"roles": {"shop": {"parameters": parameters}}})
+    expected = ["30s", '"$user", "A, b", public', "Europe/Berlin", "off", parameters["app.note"]]
+    assert in_force("statement_timeout", "search_path", "TimeZone", "jit", "app.note") == expected
+    settled(one, {"roles": {"shop": {"parameters": {"statement_timeout": "default", "search_path": ""}}}})
+    assert in_force("statement_timeout", "search_path", "jit") == [None, '""', "off"]
+    work, _ = converge(one, {"roles": {"shop": {"parameters": {"work_mem": "much"}}}})
+    assert "invalid value" in work.failures["roles.shop.parameters.work_mem"]

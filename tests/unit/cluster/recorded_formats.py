@@ -110,8 +110,9 @@ def shapes(number):
     keys = sorted(key for key, setting in SETTINGS.items() if setting.since_format <= number)
     described = {"types": dict(sorted(found.items())), "configuration": keys}
     if number >= 7:  # the earlier recordings are frozen without this part
-        later = {key: setting.later.since_format for key, setting in SETTINGS.items() if setting.later}
-        described["later values"] = {key: since for key, since in sorted(later.items()) if since <= number}
+        later = {key: [each.since_format for each in setting.later] for key, setting in sorted(SETTINGS.items())}
+        known = {key: [since for since in formats if since <= number] for key, formats in later.items()}
+        described["later values"] = {key: formats for key, formats in known.items() if formats}
     return described
 
 

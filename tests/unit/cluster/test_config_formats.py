@@ -17,7 +17,7 @@ def test_a_setting_is_refused_before_its_format_and_no_longer(key):
     section, _, name = key.rpartition(".")
     document = {section: {name: "off"}} if section else {name: "off"}
     assert 1 <= setting.since_format <= FORMAT
-    assert setting.later is None or setting.since_format <= setting.later.since_format <= FORMAT
+    assert all(setting.since_format <= later.since_format <= FORMAT for later in setting.later)
     assert format_problem(document, setting.since_format) is None
     if setting.since_format > 1:
         assert f"state format {setting.since_format}" in format_problem(document, setting.since_format - 1)
@@ -43,3 +43,9 @@ def test_a_setting_is_refused_before_its_format_and_no_longer(key):
 )
 def test_the_refusal_names_the_key_that_it_always_named(agreed, document, begins):
     assert format_problem(document, agreed).startswith(begins)
+
+
+def test_a_roles_parameters_need_format_7():
+    document = {"roles": {"shop": {"parameters": {"statement_timeout": "5s"}}}}
+    assert "roles.shop.parameters: needs state format 7" in format_problem(document, 6)
+    assert format_problem(document, 7) is None

@@ -50,7 +50,8 @@ def test_the_object_is_json_with_stable_names():
         "name", "node", "version", "verdict", "problems", "system_identifier", "primary", "epoch", "timeline", "lease",
         "sync", "members", "raft", "config_version", "operation", "last_change", "failed_bootstrap", "pause",
         "applied", "backup", "snapshot_age_s", "quorum", "waiting_for", "doing", "coordinating", "rule", "slots",
-        "summary", "can_lose", "format", "notices", "adoption", "logical_slots", "upgrade", "zones", "lost",
+        "summary", "can_lose", "format", "notices", "accepted_findings",
+        "adoption", "logical_slots", "upgrade", "zones", "lost",
         "peer_lost", "lost_unknown", "pooled_sessions",
         "links", "site", "standby", "citus", "declared", "routers", "integrity", "progressing",
     }  # fmt: skip

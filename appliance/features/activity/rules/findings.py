@@ -36,6 +36,7 @@ def prepared_transactions(sample: Sample, policy: ActivityPolicy) -> list[Sessio
 
 def _checked(sample: Sample, policy: ActivityPolicy) -> list[Session]:
     sessions = (each for each in sample.sessions if each.database not in policy.exempt_databases)
+    sessions = (each for each in sessions if each.role not in policy.exempt_roles)
     return sorted(sessions, key=lambda each: each.began)
 
 
@@ -65,6 +66,8 @@ def old_transaction_alerts(member: str, sample: Sample, policy: ActivityPolicy) 
             hint = words.way_to_end(member, process)
             if old[0].state == "active":
                 hint = f"it is still running, so let a migration or a report finish; otherwise {hint}"
+            if old[0].role:
+                hint = f"{hint}; {exempting.role_hint(policy, old[0].role)}"
             if database:
                 hint = f"{hint}; {exempting.database_hint(policy, database)}"
             alerts.append(Alert(code, message + others, hint))

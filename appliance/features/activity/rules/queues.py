@@ -94,7 +94,7 @@ class LockQueues:
         self._queues = [
             queue
             for tree in trees
-            for queue in _queues(tree, _blocker(tree.root, known, migrating, stalled_s), known, names)
+            for queue in _queues(tree, _blocker(tree.root, known, migrating, stalled_s), known, names, policy)
             if queue.database not in policy.exempt_databases
         ]
         roots = {key: times for key, times in self._roots.items() if now_s - times[1] <= _ROOT_MEMORY_S}
@@ -173,7 +173,9 @@ def _blocker(root: Session, known: Intents, migrating: set[tuple[str, str]], sta
     return Blocker(root.pid, is_stalled=is_stalled, migrates=migrates, is_in_transaction=root.state != "idle")
 
 
-def _queues(tree: Tree, blocker: Blocker, known: Intents, names: RelationNames) -> Iterator[Queue]:
+def _queues(
+    tree: Tree, blocker: Blocker, known: Intents, names: RelationNames, policy: ActivityPolicy
+) -> Iterator[Queue]:
     # For each row, one session waits for the transaction, and the others wait behind that session.
     rows = sum(wait.lock.kind == "transactionid" and wait.blocker == blocker.pid for wait in tree.waits)
     purposes = dict[int, Purpose]()
@@ -190,7 +192,7 @@ def _queues(tree: Tree, blocker: Blocker, known: Intents, names: RelationNames) 
                 intent = intent._replace(table=intents.table_kind(relation))
             purpose = _purpose(wait, intent, blocker, is_one_row=rows <= 1)
         purposes[wait.session.pid] = purpose
-        if purpose is not Purpose.PLANNED:
+        if purpose is not Purpose.PLANNED and wait.session.role not in policy.exempt_roles:
             by_database[wait.session.database or tree.root.database].append(wait)  # a login has no database yet
     for database, waits in by_database.items():
         requests = sum(purposes[wait.session.pid] is Purpose.REQUEST for wait in waits)

@@ -216,6 +216,7 @@ class Follower:
             client_sslmode=endpoints[0].client_sslmode,
             pinned=sum(each.usage.pinned for each in endpoints),
             pgbouncer_update=self._updates.update.value,
+            pgbouncer_patched=self._updates.is_patched,
         )
         drained = routes[WRITES].draining if all(each.has_applied(routes[each.name]) for each in endpoints) else ()
         for each in heard:

@@ -3,7 +3,7 @@
 import time
 from threading import Thread
 
-from appliance.node.routing.pgbouncer_updates import Update, update_for
+from appliance.node.routing.pgbouncer_updates import Update, is_patched, update_for
 
 _INTERVAL_S = 10.0
 
@@ -13,6 +13,7 @@ class UpdateWatch:
 
     def __init__(self) -> None:
         self.update = Update.UNKNOWN
+        self.is_patched = False
         self._checked: tuple[int, ...] = ()
         self._due_s = 0.0
         self._thread = Thread()
@@ -27,3 +28,4 @@ class UpdateWatch:
 
     def _check(self, pids: tuple[int, ...]) -> None:
         self.update = min(map(update_for, pids), key=list(Update).index)
+        self.is_patched = all(map(is_patched, pids))

@@ -11,6 +11,8 @@ from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.cluster.commands import SetConfig
 from appliance.cluster.config import ConfigError, read_policy
 from appliance.features.activity.rules import exempting
+from appliance.features.activity.rules.error_kinds import AFTERMATH
+from appliance.features.activity.rules.sample import Client, Failure
 from tests.unit.cluster.backups import after, refusal
 from tests.unit.cluster.building import state
 
@@ -31,6 +33,7 @@ def test_the_command_in_a_hint_adds_any_name_and_keeps_the_others(seed):
     first, second = (part(), part(), part() + "1"), (part() + "2", part(), part())
     policy = ActivityPolicy(exempt_databases=(first[2],), exempt_sequences=(first,), exempt_subscriptions=(first[1:],))
     assert policy_after(exempting.database_hint(policy, second[0])).exempt_databases == (first[2], second[0])
+    assert policy_after(exempting.role_hint(policy, second[0])).exempt_roles == (second[0],)
     assert policy_after(exempting.sequence_hint(policy, second)).exempt_sequences == (first, second)
     assert policy_after(exempting.subscription_hint(policy, second[:2])).exempt_subscriptions == (first[1:], second[:2])
 
@@ -64,3 +67,10 @@ def test_exemptions_need_format_6():
     command = SetConfig(state().config.version, {"activity": {"exempt_databases": ["staging"]}})
     assert refusal(state(format=5), command)
     assert after(state(format=6), command).config.document == command.document
+
+
+def test_the_errors_of_an_exempt_role_are_left_out_also_if_the_log_names_only_the_process():
+    clients = [Client(1, "shop", "batch"), Client(2, "shop", "app")]
+    failures = [Failure("shop", role, pid, AFTERMATH, 0, 0.0) for role, pid in (("batch", 9), ("", 1), ("", 2))]
+    policy = ActivityPolicy(exempt_roles=("batch",))
+    assert exempting.without_exempt_roles(policy, failures, clients) == (failures[2:], clients[1:])

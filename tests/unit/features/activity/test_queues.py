@@ -58,6 +58,14 @@ def test_only_the_load_of_its_own_database_outweighs_a_queue(database, critical)
     assert alert.critical == critical
 
 
+def test_an_exempt_role_may_wait_but_not_block_others():
+    policy, queue = ActivityPolicy(exempt_roles=("batch",)), row_queue(3, 10.0)
+    root, *waiters = queue.sessions
+    waits = replace(queue, sessions=(root, *(each._replace(role="batch") for each in waiters)))
+    blocks = replace(queue, sessions=(root._replace(role="batch"), *waiters))
+    assert (len(queue_alerts([waits], policy)), len(queue_alerts([blocks], policy))) == (0, 1)
+
+
 def test_each_database_is_named_up_to_a_limit_and_an_exempted_one_makes_room():
     sessions, locks = [], []
     for number in range(7):
