@@ -11,11 +11,11 @@ all:
     appliance_backup_path: /mnt/backup
     appliance_backup_cipher_pass: "{{ vault_backup_passphrase }}"
     appliance_prometheus: true
-    appliance_prometheus_config:
-      alerting:
-        alertmanagers:
-          - static_configs:
-              - targets: ["alerts.example.com:9093"]
+    appliance_alertmanager_config:
+      route: {receiver: on-call, group_by: [scope]}
+      receivers:
+        - name: on-call
+          webhook_configs: [{url: "http://alerts.example.com:8080/postgres"}]
 nodes:
   hosts:
     pg1: {ansible_host: 10.0.0.11}

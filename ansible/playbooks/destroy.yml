@@ -80,8 +80,17 @@
           - /etc/sysctl.d/31-{{ _appliance_unit }}.conf
           - "{{ _appliance_update_rules | map(attribute='path') | list }}"
         rules: [/etc/udev/rules.d/60-appliance-watchdog.rules]
-        shared: [/etc/sysctl.d/30-appliance.conf, /usr/local/bin/appliance, /usr/local/lib/pg-appliance,
-                 /opt/pg-appliance]
+        shared: [/etc/sysctl.d/30-appliance.conf, /usr/local/bin/appliance, "{{ _appliance_link }}",
+                 /usr/local/lib/pg-appliance, /opt/pg-appliance, /etc/postgresql-common/createcluster.d/appliance.conf]
+      notify: Reload systemd
+
+    - name: Unmask the distribution's PostgreSQL services
+      ansible.builtin.command: >-
+        find /etc/systemd/system -maxdepth 1 -lname /dev/null
+        ( -name postgresql.service -o -name 'postgresql-[0-9]*.service' ) -print -delete
+      register: unmasked
+      changed_when: unmasked.stdout != ''
+      when: last
       notify: Reload systemd
 
     - name: Remove the cluster's context from the controller

@@ -11,7 +11,7 @@
   tasks:
     - name: Check that the inventory has a repository
       ansible.builtin.assert:
-        that: _appliance_backup
+        that: _appliance_backup_repository | length > 0
         fail_msg: the inventory has no repository; set appliance_backup_path, _s3, _azure or _gcs, and its secrets
         quiet: true
 
@@ -50,7 +50,7 @@
   roles: [pg_appliance.cluster.appliance]
   tasks:
     - name: Deliver what the clients need
-      when: node_restore_plan.rc | d(1) == 0
+      when: node_restore_plan.rc | d(1) == 0 and appliance_staging_of == ''
       vars:
         has_server_ca: "{{ appliance_node.tls.server_ca is defined }}"
         ca_copy: "{{ [lookup('env', 'PWD'), appliance_restore_ca_dir, appliance_cluster ~ '-ca.crt'] | path_join }}"

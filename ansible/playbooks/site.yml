@@ -13,6 +13,8 @@
       when: appliance_instance | bool
     - role: pg_appliance.cluster.postgres
       when: _appliance_data
+    - role: pg_appliance.cluster.exporters
+      when: _appliance_exporters
     - role: pg_appliance.cluster.firewall
       when: _appliance_wanted.firewall
     - role: pg_appliance.cluster.watchdog
@@ -45,6 +47,19 @@
 
 - name: Set up load balancing
   ansible.builtin.import_playbook: parts/balance.yml
+
+- name: Start the exporters
+  hosts: nodes
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  roles: [pg_appliance.cluster.appliance]
+  tasks:
+    - name: Start the exporters, unless this is a new host in check mode
+      ansible.builtin.include_role:
+        name: pg_appliance.cluster.exporters
+        tasks_from: start
+      when: _appliance_exporters and not (ansible_check_mode and common_host.node_file == '')
 
 - name: Set up monitoring
   ansible.builtin.import_playbook: parts/monitoring.yml

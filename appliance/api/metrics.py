@@ -94,6 +94,10 @@ def _patroni(page: Page, shown: Mapping[str, Any], present: CurrentStatus) -> No
     tags = shown.get("tags", {})
     priority = 0 if present.member.nofailover else tags.get("failover_priority", 1)
     page.gauge("patroni_failover_priority", "Failover priority from the tags; 0 means never promoted.", priority)
+    if present.member.api_url.startswith("https:"):
+        published = present.published
+        expires_s = _expiry_s(published.report.server_certificate) or published.raft.certificate_expires_s
+        page.gauge("patroni_restapi_certificate_expiry", "Unix time at which the API's certificate expires.", expires_s)
 
 
 def _patroni_wal(page: Page, wal: Mapping[str, Any]) -> None:
@@ -147,6 +151,8 @@ def _node(page: Page, present: CurrentStatus, features: FeatureCalls) -> None:
         page.gauge("appliance_health_checked", "1 if the fitness checks have covered every database.", health.checked)
         page.gauge("appliance_xid_age", "Age of the oldest unfrozen transaction ID.", health.xid_age)
         page.gauge("appliance_multixact_age", "Age of the oldest multixact ID.", health.multixact_age)
+        if present.state.primary == present.me:
+            page.gauges("appliance_dead_rows", "Estimated dead rows in user tables.", "database", seen.dead_rows)
     problems = {severity: found[severity] for severity in _SEVERITIES}
     page.gauges("appliance_problems", "Problems reported by `appliance status`.", "severity", problems)
     help_text = "Problems reported by `appliance status`, by reason code."
@@ -274,7 +280,10 @@ def _raft(page: Page, raft: RaftSeen) -> None:
     page.gauge("appliance_raft_certificate_expiry_timestamp_seconds", help_text, raft.certificate_expires_s)
 
 
+def _expiry_s(served: ServerCertificateSeen | None) -> float | None:
+    return datetime.fromisoformat(served.expires_at).timestamp() if served and served.expires_at else None
+
+
 def _server_certificate(page: Page, served: ServerCertificateSeen | None) -> None:
-    expires_s = datetime.fromisoformat(served.expires_at).timestamp() if served and served.expires_at else None
     help_text = "Unix time at which the certificate in tls.server_cert expires, while clients see it."
-    page.gauge("appliance_server_certificate_expiry_timestamp_seconds", help_text, expires_s)
+    page.gauge("appliance_server_certificate_expiry_timestamp_seconds", help_text, _expiry_s(served))

@@ -17,6 +17,19 @@ from tests.lab.lab import PLAY_LIMIT_S, plain
 INVENTORY = REPOSITORY / "ansible/examples/production.yml"
 PAGE = REPOSITORY / "docs/how-to/production-example.md"
 OPERATOR = "10.0.0.200"
+WEBHOOK_LOG = "/root/notifications"
+_WEBHOOK = f"""
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+class Handler(BaseHTTPRequestHandler):
+    def do_POST(self):
+        with open("{WEBHOOK_LOG}", "ab") as log:
+            log.write(self.rfile.read(int(self.headers["content-length"])).strip() + b"\\n")
+        self.send_response(200)
+        self.end_headers()
+
+HTTPServer(("127.0.0.1", 8080), Handler).serve_forever()
+"""
 _BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 
 
@@ -94,14 +107,10 @@ def _prepare_hosts(example):
         host.run(f"mkdir /mnt/backup; echo '{SHARED} /mnt/backup none bind' >>/etc/fstab; mount /mnt/backup; sync")
 
 
-def _start_alertmanager(host):
-    """Stand in for the user's own Alertmanager, which the playbooks do not install."""
-    host.run(
-        "echo 127.0.0.1 alerts.example.com >>/etc/hosts; mkdir /etc/prometheus;"
-        "echo '{route: {receiver: none}, receivers: [{name: none}]}' >/etc/prometheus/alertmanager.yml;"
-        "apt-get -qq update; DEBIAN_FRONTEND=noninteractive apt-get -qq install --no-install-recommends"
-        " -o Dpkg::Options::=--force-confold prometheus-alertmanager; systemctl start prometheus-alertmanager"
-    )
+def _start_webhook(host):
+    """Stand in for the user's pager. It appends each notification to WEBHOOK_LOG."""
+    host.run("echo 127.0.0.1 alerts.example.com >>/etc/hosts; cat >/root/webhook.py", given=_WEBHOOK.encode())
+    host.run("systemd-run --unit=webhook python3 /root/webhook.py")
 
 
 @contextmanager
@@ -110,5 +119,5 @@ def empty_hosts():
         example = Example(lab)
         _prepare_controller(example)
         _prepare_hosts(example)
-        _start_alertmanager(example.hosts["mon1"])
+        _start_webhook(example.hosts["mon1"])
         yield example

@@ -13,7 +13,16 @@ BOX = (
     *("systemd-sysv", "dbus", "openssh-server", "sudo", "procps", "iproute2"),
     *("python3", "python3-apt", "ca-certificates"),
 )
-PREPARED = ("postgresql", "logrotate", "python3-venv", "pgbouncer", "haproxy", "nftables")
+PREPARED = (
+    "postgresql",
+    "logrotate",
+    "python3-venv",
+    "pgbouncer",
+    "haproxy",
+    "nftables",
+    "prometheus-node-exporter",
+    "prometheus-postgres-exporter",
+)
 """Installed once here, instead of by the playbook on each host."""
 COMPILER = ("gcc", "libc6-dev")
 TIDY = "pg_dropcluster $(ls /etc/postgresql) main; systemctl disable pgbouncer haproxy"

@@ -3,11 +3,12 @@
 import json
 import re
 import shutil
+from urllib.parse import quote
 
 import pytest
 
 from tests.harness.sweeper import REPOSITORY
-from tests.lab.example import INVENTORY, addresses, blocks, empty_hosts, script_with
+from tests.lab.example import INVENTORY, WEBHOOK_LOG, addresses, blocks, empty_hosts, script_with
 from tests.lab.host import SHARED, wait_until
 from tests.lab.image import USER
 from tests.lab.lab import Played
@@ -22,6 +23,7 @@ UNAVOIDABLE = {
     "host.swappiness": "the same",
     "host.huge_pages": "the kernel is this machine's",
     "host.clock_source": "the same",
+    "host.pgbouncer_roles": "advice while Debian's PgBouncer lacks the fix; the router has one role",
     "host.busy": "five hosts share this machine's cores",
     "host.slow_disk": "five hosts share this machine's disk",
 }
@@ -32,6 +34,11 @@ def prometheus(example, path, port=9090):
     return json.loads(example.hosts["mon1"].run("python3 -", given=fetch.encode()))
 
 
+def member_targets(example):
+    targets = prometheus(example, "/api/v1/targets")["data"]["activeTargets"]
+    return [target for target in targets if target["scrapePool"] == "appliance-shop"]
+
+
 def scrapes_every_member(example):
     """Wait for scrapes on new connections, because only those verify the certificate."""
     monitor = example.hosts["mon1"]
@@ -39,7 +46,7 @@ def scrapes_every_member(example):
     wanted = {f"https://{addresses()[name]}:8008/metrics": "up" for name in MEMBERS}
 
     def scraped():
-        targets = prometheus(example, "/api/v1/targets")["data"]["activeTargets"]
+        targets = member_targets(example)
         assert {target["scrapeUrl"]: target["health"] for target in targets} == wanted, targets
         return True
 
@@ -50,6 +57,52 @@ def received_alerts(example):
     """Return the names and instances of the alerts that Alertmanager has."""
     labels = (alert["labels"] for alert in prometheus(example, "/api/v2/alerts", 9093))
     return {(each["alertname"], each.get("instance")) for each in labels}
+
+
+def delivered_alerts(example):
+    lines = example.hosts["mon1"].run(f"cat {WEBHOOK_LOG}").splitlines()
+    labels = (alert["labels"] for line in lines for alert in json.loads(line)["alerts"])
+    return {(each["alertname"], each.get("instance")) for each in labels}
+
+
+def check_dashboard(example):
+    """Every query has data, and those about the database have it from the primary alone."""
+    dashboard = json.loads(example.hosts["mon1"].run("cat /etc/prometheus/appliance/grafana.json"))
+    # A collapsed row holds the panels of a feature that this cluster does not use.
+    queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", ())]
+    primary = example.hosts["pg1" if example.hosts["pg1"].on else "pg2"].view()["primary"]
+
+    def result(query):
+        return prometheus(example, f"/api/v1/query?query={quote(query.replace('$scope', 'shop'))}")["data"]["result"]
+
+    def has_data():
+        assert [query for query in queries if not result(query)] == []
+        of_database = [query for query in queries if re.search("pg_|dead_rows", query)]
+        assert len(of_database) >= 4
+        assert {each["metric"]["name"] for query in of_database for each in result(query)} == {primary}
+        return True
+
+    wait_until(has_data, 240, "every panel has data")
+
+
+def check_exporters(example):
+    member = example.hosts["pg1"]
+    for port in (9100, 9187):
+        reach = f"python3 -c \"import socket; socket.create_connection(('{addresses()['pg1']}', {port}), 2)\""
+        example.hosts["mon1"].run(reach)
+        example.hosts["pg2"].run(f"! {reach}")
+        example.run(f"! {reach}")
+    role = "SELECT rolsuper, rolpassword IS NULL, pg_has_role(oid, 'pg_read_all_data', 'USAGE') FROM pg_authid"
+    assert member.sql(f"{role} WHERE rolname = 'appliance_exporter'") == "f|t|f"
+    member.run("! runuser -u appliance_exporter -- ls /var/lib/appliance/run")
+
+
+def check_unreachable_alertmanager(example):
+    elsewhere = {"alerting": {"alertmanagers": [{"static_configs": [{"targets": ["127.0.0.1:9"]}]}]}}
+    for config, refusal in (({}, "would send its alerts nowhere"), (elsewhere, "connection refused")):
+        variables = json.dumps({"appliance_alertmanager_config": {}, "appliance_prometheus_config": config})
+        assert refusal in example.run(f"! {PLAYBOOKS}/site.yml --limit mon1 -e '{variables}'")
+    example.run(f"{PLAYBOOKS}/site.yml --limit mon1")
 
 
 def build(example):
@@ -75,6 +128,8 @@ def check_router(example):
     example.run(script_with("shop.dsn"))
     assert example.hosts[example.hosts["pg1"].view()["primary"]].sql("TABLE hello") == "1"
     assert example.hosts["app1"].run("systemctl is-enabled appliance-router") == "enabled"
+    drill = example.hosts["app1"].run(f'appliance demo load --dsn "$(cat /home/{USER}/shop.dsn)" --seconds 2')
+    assert "acknowledged rows lost  0" in drill
 
 
 def check_tokens(example):
@@ -145,7 +200,7 @@ def check_blind_prometheus(example, old_ca):
     monitor, member = example.hosts["mon1"], example.hosts["pg1"]
     monitor.run(f"cat >{CLUSTER_FILES}/ca.crt; systemctl restart prometheus", given=old_ca.encode())
     wait_until(lambda: ("ApplianceAllNodesDown", None) in received_alerts(example), 240, "an alert")
-    errors = [target["lastError"] for target in prometheus(example, "/api/v1/targets")["data"]["activeTargets"]]
+    errors = [target["lastError"] for target in member_targets(example)]
     assert ["x509" in error for error in errors] == [True] * 3, errors
 
     revoked = monitor.run(f"basename {CLUSTER_FILES}/*.token .token")
@@ -170,6 +225,8 @@ def lose_hosts(example):
     wait_until(lambda: application.run(INSERT), 120, "the application writes again")
     wait_until(lambda: ("ApplianceNodeDown", instance) in received_alerts(example), 240, "an alert for the member")
     assert instance in example.run(script_with("ALERTS"))
+    wait_until(lambda: ("ApplianceNodeDown", instance) in delivered_alerts(example), 400, "the webhook has the alert")
+    check_dashboard(example)
     primary.boot()
 
     application.cut_power()
@@ -216,12 +273,15 @@ def test_the_production_example_works_as_its_page_says(example):
     check_router(example)
     check_tokens(example)
     scrapes_every_member(example)
+    check_dashboard(example)
+    check_exporters(example)
     check_second_run(example)
     check_secrets(example)
     old_ca = check_renewal(example)
     renew_router_token(example)
     check_blind_prometheus(example, old_ca)
     check_foreign_prometheus(example)
+    check_unreachable_alertmanager(example)
     lose_hosts(example)
     install_router_by_hand(example)
     check_documented_output(example)

@@ -60,6 +60,7 @@ from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
 
 MARK = b"Written by pg_appliance.cluster."
+EXPORTERS = ("appliance-node-exporter", "appliance-postgres-exporter")
 UNIT = re.compile(r"appliance(@[a-z][a-z0-9_-]*)?")
 
 
@@ -70,6 +71,7 @@ def services(file: Path) -> list:
         f"pgbouncer{suffix}": file.with_name("pgbouncer.ini"),
         **({} if suffix else {"haproxy": Path("/etc/haproxy/haproxy.cfg")}),
         f"appliance-firewall{suffix}": Path(f"/etc/appliance-firewall{suffix}.nft"),
+        **{f"{name}{suffix}": Path(f"/etc/systemd/system/{name}{suffix}.service") for name in EXPORTERS},
     }
     return [name for name, path in files.items() if path.exists() and MARK in path.read_bytes()]
 

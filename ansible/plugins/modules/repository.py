@@ -20,7 +20,11 @@ options:
     type: str
     default: postgres
   usable:
-    description: Also check that the node can write to the repository.
+    description: Also check that the node can use the repository.
+    type: bool
+    default: true
+  writable:
+    description: The node must also be able to write to it. If false, nothing is changed.
     type: bool
     default: true
 """
@@ -48,6 +52,13 @@ def make_usable(module, path):
     if not path.is_absolute() or not path.is_dir():
         module.fail_json(msg=f"the backup repository {path} is not a directory: mount or create it on shared storage")
     owner = module.params["owner"]
+    if not module.params["writable"]:
+        if module.run_command(["runuser", "-u", owner, "--", "ls", str(path)])[0] != 0:
+            module.fail_json(msg=f"{owner} cannot read {path}: check its owner, and use the same UID on all hosts")
+        return False
+    if os.statvfs(path).f_flag & os.ST_RDONLY:
+        ways = "mount it read-write, set backup.enabled to false in appliance_config, or use staging.yml for a copy"
+        module.fail_json(msg=f"{path} is mounted read-only, but the cluster would write its backups there: {ways}")
     writable = ["runuser", "-u", owner, "--", "test", "-w", str(path)]
     if module.run_command(writable)[0] == 0:
         return False
@@ -67,6 +78,7 @@ def main():
         "outside": {"type": "list", "elements": "path", "required": True},
         "owner": {"default": "postgres"},
         "usable": {"type": "bool", "default": True},
+        "writable": {"type": "bool", "default": True},
     }
     module = AnsibleModule(options, supports_check_mode=True)
     path = Path(module.params["path"])

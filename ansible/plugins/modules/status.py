@@ -123,6 +123,13 @@ def _not_ready(member):
     return "" if member["kind"] == "witness" or member["state"] in well else f"is {member['state']} ({member['doing']})"
 
 
+def firewalls(module):
+    """Name a running firewall of the distribution. By default, these block all ports between the members."""
+    for name in ("firewalld", "ufw"):
+        if module.run_command(["systemctl", "is-active", "--quiet", name])[0] == 0:
+            yield f"{name} runs on this host: check that it opens the Raft, PostgreSQL and HTTP ports"
+
+
 def hide_secrets(view):
     """The command line runs as root, so its status has the values of all parameters."""
     for member in view.get("members", ()):
@@ -155,7 +162,7 @@ def main():
         if module.params["since_progress"] and view and view.get("progressing"):
             until_s = time.monotonic() + module.params["timeout"]
         if time.monotonic() > until_s:
-            module.fail_json(msg=f"the cluster is not ready: {'; '.join(reasons)}")
+            module.fail_json(msg=f"the cluster is not ready: {'; '.join((*reasons, *firewalls(module)))}")
         time.sleep(0.5)
     for problem in view["problems"] if wait_for == "routed" else ():
         module.warn(f"{problem['code']}: {problem['message']}; {problem['hint']}")

@@ -669,6 +669,8 @@ class Observation:
     lag: Lag | None = None
     unarchived: Backlog | None = None
     health: Health | None = None
+    dead_rows: Mapping[str, int] = field(default_factory=dict, hash=False)
+    """by database, for the metrics only"""
     rebuild: RebuildSeen | None = None
     fetch_idle_s: float = 0.0
     """for how long a standby that fetches missing WAL from the archive has not advanced"""

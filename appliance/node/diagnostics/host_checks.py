@@ -61,7 +61,10 @@ def ports_check(addresses: Mapping[str, str]) -> HostCheck:
     closed = "; ".join(f"{name} at {addresses[name]}: {why}" for name, why in problems.items() if why)
     detail = f"cannot connect to PostgreSQL on {closed}" if closed else "can connect to PostgreSQL on all other members"
     return HostCheck(
-        "host.ports", not closed, detail, "open that port between all members, and check postgresql.listen"
+        "host.ports",
+        not closed,
+        detail,
+        "open that port between all members, also in firewalld or ufw, and check postgresql.listen",
     )
 
 

@@ -4,6 +4,7 @@ import re
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import field
 from functools import partial
 from typing import Any
 
@@ -62,6 +63,7 @@ class Result:
     problem: str = ""
     """why a check could not run"""
     unlogged_bytes: int = 0
+    dead_rows: Mapping[str, int] = field(default_factory=dict)
 
 
 def interrupts_wait(entry: Entry) -> bool:
@@ -233,7 +235,8 @@ class Checker:
         alerts = (*self._alerts, *([latest] if earlier and latest else []))
         lasting = frozenset(f.subject for f in faults if f.blocks and ages_s[f.subject] >= _LASTING_S)
         problem, unlogged = "" if complete else self._problem, sum(each.unlogged_bytes for each in self._found.values())
-        return Result(self._server.pid, health, alerts, self._logins.failed, lasting, problem, unlogged)
+        dead_rows = {name: each.dead_rows for name, each in self._found.items() if each.dead_rows is not None}
+        return Result(self._server.pid, health, alerts, self._logins.failed, lasting, problem, unlogged, dead_rows)
 
     def _host_faults(self, *, complete: bool) -> Iterator[Fault]:
         server, facts, databases = self._server, self._facts, self._found.values()

@@ -33,6 +33,9 @@ sorted AS (
 )
 SELECT json_build_object(
   'encoding', getdatabaseencoding(),
+  'dead', CASE WHEN NOT pg_is_in_recovery() THEN (
+    SELECT coalesce(sum(pg_stat_get_dead_tuples(oid)), 0) FROM pg_class
+    WHERE oid >= 16384 AND relkind IN ('r', 'm')) END,
   'scanned', pg_relation_size('pg_index'),
   'unlogged', (SELECT coalesce(sum(size), 0) FROM unlogged),
   'filled', ARRAY(SELECT oid::regclass::text FROM pg_class WHERE relkind = 'r' AND relpersistence = 'u'
@@ -114,6 +117,8 @@ class Database:
     unlogged_bytes: int = 0
     unlogged_tables: tuple[str, ...] = ()
     """the first few that have pages"""
+    dead_rows: int | None = None
+    """an estimate, which only a primary has"""
 
 
 def unusable(name: str, error: PostgresError) -> Fault | None:
@@ -149,7 +154,9 @@ def examine(logins: Logins, name: str) -> Database:
         if value and option.lower() in _SUFFIXES
     )
     filled = tuple(f"{needs['quoted']}.{table}" for table in needs["filled"])
-    return Database(tuple(faults), tuple(orders), libraries, files, needs["scanned"], needs["unlogged"], filled)
+    return Database(
+        tuple(faults), tuple(orders), libraries, files, needs["scanned"], needs["unlogged"], filled, needs["dead"]
+    )
 
 
 def _sort_order(ask: Ask, collation: dict[str, Any], needs: dict[str, Any]) -> list[SortOrder]:

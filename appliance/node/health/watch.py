@@ -84,7 +84,8 @@ class HealthWatch:
         storage = seen.storage
         if current and storage is not None and result.logins is not None:
             storage = replace(storage, logins=result.logins)
-        return replace(seen, storage=storage, health=self._as_primary(health, seen, state, policy, reports))
+        health = self._as_primary(health, seen, state, policy, reports)
+        return replace(seen, storage=storage, health=health, dead_rows=result.dead_rows if current else {})
 
     def _as_primary(
         self, health: Health, seen: Observation, state: ClusterState, policy: Policy, reports: Mapping[str, ReportSeen]

@@ -8,7 +8,7 @@ from typing import Any
 from appliance.cluster.lsn import parse_lsn
 from appliance.frozen import frozen, replace
 from appliance.postgres.config import modules
-from appliance.postgres.config.credentials import METRICS_ROLE, REPLICATION_ROLE, REWIND_ROLE
+from appliance.postgres.config.credentials import EXPORTER_ROLE, METRICS_ROLE, REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.pending_restart import FixedParameter
 from appliance.postgres.config.settings import (
     ADMITS,
@@ -34,7 +34,7 @@ others, including the version.
 APPLICATIONS = f"""
 FROM pg_stat_activity WHERE backend_type IN ('client backend', 'walsender') AND datid IS NOT NULL
   AND pid <> pg_backend_pid() AND usename NOT IN ('{REPLICATION_ROLE}', '{REWIND_ROLE}')
-  AND (client_addr IS NOT NULL OR usename NOT IN ('{SUPERUSER}', '{METRICS_ROLE}', '{READER_ROLE}'))
+  AND (client_addr IS NOT NULL OR usename NOT IN ('{SUPERUSER}', '{METRICS_ROLE}', '{EXPORTER_ROLE}', '{READER_ROLE}'))
 """
 """The sessions that a closed connection gate (R5a) would reject. A session has no user name during authentication."""
 CONNECTING = "connecting"

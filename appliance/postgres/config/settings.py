@@ -17,7 +17,7 @@ from appliance.cluster.defaults import REPLICATION_PLACES, WAL_KEEP_SIZE
 from appliance.cluster.spelling import pg_boolean, pg_integer
 from appliance.frozen import frozen, replace
 from appliance.postgres.config.auto_conf import clean_auto_conf, foreign_auto_conf
-from appliance.postgres.config.credentials import METRICS_ROLE, REPLICATION_ROLE, REWIND_ROLE
+from appliance.postgres.config.credentials import EXPORTER_ROLE, METRICS_ROLE, REPLICATION_ROLE, REWIND_ROLE
 from appliance.postgres.config.include import (
     INCLUDE_FILE,
     MAIN_FILE,
@@ -445,6 +445,7 @@ def _own_hba(settings: Settings, network: str) -> list[str]:
     return [
         f"local all {SUPERUSER} peer map=appliance",
         f"local all {METRICS_ROLE} peer map=appliance",
+        f"local postgres {EXPORTER_ROLE} peer",  # the playbooks create the role and the system user
         f"local all {READER_ROLE},{DEPUTY_ROLE} peer map=appliance",
         f"{network} replication{',all' * settings.serves_kept} {REPLICATION_ROLE} all scram-sha-256",
         f"{network} postgres {REWIND_ROLE} all scram-sha-256",

@@ -32,7 +32,9 @@ _NAME = re.compile(r"\b(?:appliance|patroni)_[a-z0-9_]+")
 def expressions(name):
     text = (MONITORING / name).read_text()
     if name.endswith(".json"):
-        return [target["expr"] for panel in json.loads(text)["panels"] for target in panel["targets"]]
+        panels = [panel for entry in json.loads(text)["panels"] for panel in entry.get("panels", [entry])]
+        # The lab runs the queries about the exporters' metrics.
+        return [target["expr"] for panel in panels for target in panel["targets"] if "node_" not in target["expr"]]
     return [rule["expr"] for group in yaml.safe_load(text)["groups"] for rule in group["rules"]]
 
 
@@ -94,7 +96,9 @@ def test_every_metric_that_is_asked_for_exists(name):
     kinds = families(replace(seen, raft=replace(seen.raft, certificate_expires_s=2e9)))[0] | families(following())[0]
     kinds |= families(with_site_failover())[0]
     kinds |= families(sharded())[0] | families(with_routers())[0]
-    kinds |= families(replace(seen, seen=replace(seen.seen, health=replace(UNFIT, xid_age=0, multixact_age=0))))[0]
+    kinds |= families(
+        replace(seen, seen=replace(seen.seen, health=replace(UNFIT, xid_age=0, multixact_age=0), dead_rows={"shop": 1}))
+    )[0]
     load = Load(alerts=(Alert("locks.queue", "", ""),), sequence_used=0.5)
     kinds |= families(replace(seen, report=replace(seen.report, load=load)))[0]
     kinds |= families(without_session_module())[0]

@@ -91,6 +91,12 @@ appliance_firewall_clients: [0.0.0.0/0, "::/0"]
 appliance_monitoring_dir: /etc/prometheus/appliance
 appliance_prometheus: false
 appliance_prometheus_config: {}
+appliance_alertmanager_config: {}
+appliance_exporters: true
+
+# Staging copy
+appliance_staging_of: ""
+appliance_staging_mask: ""
 
 # Adoption of running servers
 appliance_adopt_from: none

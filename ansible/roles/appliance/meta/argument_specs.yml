@@ -347,6 +347,26 @@ argument_specs:
         description: Settings to merge into that Prometheus's configuration, such as alerting. Lists are appended.
         type: dict
         default: {}
+      appliance_alertmanager_config:
+        description: >-
+          The configuration of Alertmanager, with its route and receivers. If it is set, it is installed beside
+          that Prometheus, and listens on 127.0.0.1:9093.
+        type: dict
+        default: {}
+      appliance_exporters:
+        description: >-
+          If the group monitoring has hosts, run the node exporter (port 9100) and the PostgreSQL exporter (port 9187)
+          on each member with Debian or Ubuntu. Only those hosts reach them. Set it for the group all.
+        type: bool
+        default: true
+      appliance_staging_of:
+        description: The cluster of which this one is a staging copy. Only staging.yml then uses the backup repository.
+        type: str
+        default: ""
+      appliance_staging_mask:
+        description: An SQL file on the controller that runs in each new staging copy before any client can connect.
+        type: str
+        default: ""
       appliance_guard:
         description: Change a member only if the cluster is healthy. Set to false to repair an unhealthy cluster.
         type: bool

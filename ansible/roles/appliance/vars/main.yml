@@ -29,11 +29,19 @@ _appliance_members: >-
      or found.values() | first }}
 _appliance_play_members: "{{ ansible_play_hosts | select('in', _appliance_members) | list }}"
 _appliance_citus: "{{ appliance_citus_group is defined }}"
+# A staging copy runs no scheduled job, unless appliance_config says otherwise.
+_appliance_staging_config:
+  backup: {enabled: false}
+  postgresql:
+    parameters: {cron.max_running_jobs: 0, timescaledb.max_background_workers: 0}
+_appliance_staging_script: "{{ _appliance_etc }}/staging.sh"
 _appliance_config: >-
   {%- set given = appliance_config.citus | d({}, true) -%}
   {%- set database = {} if given.database | d(none) or given.databases | d([]) else {'database': appliance_database} -%}
   {{ appliance_config | combine({'citus': given | combine(database, {'group': appliance_citus_group | int})})
-     if _appliance_citus else appliance_config }}
+     if _appliance_citus
+     else _appliance_staging_config | combine(appliance_config, recursive=true) if appliance_staging_of
+     else appliance_config }}
 # The addresses of all hosts in `nodes`, including those of other clusters.
 _appliance_addresses: >-
   {%- set found = {} -%}
@@ -72,6 +80,7 @@ _appliance_router_hba: >-
   {%- endfor -%}
   {{ {'postgresql': found} if found else {} }}
 _appliance_program: /opt/pg-appliance/current/bin/appliance
+_appliance_link: /usr/{{ 'local/' if _appliance_debian else '' }}bin/appliance
 _appliance_timeout: "{{ ['--timeout=' ~ appliance_timeout ~ 's'] if appliance_timeout | int > 0 else [] }}"
 _appliance_command: "{{ _appliance_program }} --config {{ _appliance_file }}"
 _appliance_data: "{{ appliance_role != 'witness' }}"
@@ -90,8 +99,11 @@ _appliance_wiped: >-
   {{ [appliance_data_dir] | product([''] + _appliance_data_suffixes) | map('join') | list + [appliance_state_dir] }}
 _appliance_installed: [/opt/pg-appliance, /usr/local/lib/pg-appliance, "{{ _appliance_etc }}"]
 _appliance_removed: "{{ _appliance_wiped + _appliance_installed }}"
-_appliance_backup: "{{ _appliance_backup_repository | length > 0 }}"
-_appliance_backup_enabled: "{{ _appliance_backup and appliance_config.backup.enabled | d(true) | bool }}"
+# A staging copy has production's repository only while it is restored.
+_appliance_backup: >-
+  {{ _appliance_backup_repository | length > 0 and (appliance_staging_of == '' or _appliance_restores | d(false)) }}
+_appliance_backup_enabled: >-
+  {{ _appliance_backup and appliance_staging_of == '' and appliance_config.backup.enabled | d(true) | bool }}
 _appliance_backup_secrets: "{{ _appliance_etc }}/backup.secrets"
 _appliance_backup_ca: "{{ _appliance_etc }}/backup-ca.crt"
 _appliance_backup_repository: >-
@@ -106,7 +118,7 @@ _appliance_second_enabled: >-
 _appliance_second_secrets: "{{ _appliance_etc }}/backup-second.secrets"
 _appliance_second_ca: "{{ _appliance_etc }}/backup-second-ca.crt"
 _appliance_second_repository: >-
-  {%- set given = appliance_backup_second -%}
+  {%- set given = {} if appliance_staging_of else appliance_backup_second -%}
   {%- set ca = {'s3': {'ca_file': _appliance_second_ca}} if given.s3 | d({}) and given.s3_ca_file | d('') else {} -%}
   {{ given | combine(ca, recursive=true) | dict2items | selectattr('key', 'in', ['path', 's3', 'azure', 'gcs'])
      | selectattr('value') | items2dict }}
@@ -146,9 +158,19 @@ _appliance_postgres_packages: >-
 # update_minor.yml leaves these alone, because a new Citus version also needs ALTER EXTENSION.
 _appliance_citus_packages: >-
   {{ appliance_citus_packages | map('replace', '{major}', _appliance_major) | list if _appliance_citus else [] }}
+_appliance_exporters: >-
+  {{ appliance_exporters | bool and groups.monitoring | d([]) | length > 0
+     and ansible_facts.os_family | d('Debian') == 'Debian' }}
+_appliance_exporter_ports:
+  node-exporter: "{{ 9100 + appliance_port_offset | int }}"
+  postgres-exporter: "{{ 9187 + appliance_port_offset | int }}"
+_appliance_own_exporters: >-
+  {{ ['node-exporter'] + ['postgres-exporter'] * _appliance_data if _appliance_exporters else [] }}
 # For each role that runs after postgres: whether it is enabled on this host, and the packages it installs.
 _appliance_wanted:
-  firewall: "{{ appliance_firewall | bool }}"
+  firewall: "{{ appliance_firewall | bool or _appliance_exporters }}"
+  node-exporter: "{{ _appliance_exporters }}"
+  postgres-exporter: "{{ _appliance_exporters and _appliance_data }}"
   vip: "{{ _appliance_data and _appliance_vips | length > 0 }}"
   backup: "{{ _appliance_data and _appliance_backup }}"
   node: true
@@ -156,6 +178,8 @@ _appliance_wanted:
   haproxy: "{{ appliance_haproxy | bool or 'balancers' in group_names }}"
 _appliance_packages:
   firewall: [nftables]
+  node-exporter: [prometheus-node-exporter]
+  postgres-exporter: [prometheus-postgres-exporter]
   vip: ["{{ 'iproute2' if _appliance_debian else 'iproute' }}"]
   backup: [pgbackrest]
   node: "{{ ['python3-venv'] if _appliance_debian else [_appliance_system.python, 'tar'] }}"

@@ -10,6 +10,11 @@
     name: pg_appliance.cluster.node
     tasks_from: release
 
+- name: Provide the appliance command
+  ansible.builtin.import_role:
+    name: pg_appliance.cluster.node
+    tasks_from: command
+
 - name: Create the arbiter's user
   ansible.builtin.user:
     name: appliance-arbiter

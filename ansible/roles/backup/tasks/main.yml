@@ -28,3 +28,10 @@
           or first run `appliance config set backup.second=false`
         quiet: true
       when: backup_removes_second
+
+- name: Delete the secrets of production's repository from a staging copy
+  ansible.builtin.file:
+    path: "{{ item }}"
+    state: absent
+  loop: ["{{ _appliance_backup_secrets }}", "{{ appliance_state_dir }}/backup"]
+  when: appliance_staging_of != '' and not _appliance_backup

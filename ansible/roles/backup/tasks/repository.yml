@@ -4,6 +4,7 @@
     path: "{{ backup_this.repository.path }}"
     owner: "{{ _appliance_owner }}"
     outside: "{{ _appliance_removed }}"
+    writable: "{{ _appliance_backup_enabled }}"
   when: backup_this.repository.path is defined
 
 # Another passphrase would stop WAL archiving, and the file may hold the last copy of the old one.

@@ -83,6 +83,17 @@
     common_now: "{{ [inventory_hostname, appliance_cluster, appliance_state_dir, appliance_data_dir] }}"
   when: common_host.node_file != ''
 
+- name: Check that a staging copy stays one, and that no other cluster becomes one
+  ansible.builtin.assert:
+    that: common_is_copy == (appliance_staging_of != '')
+    fail_msg: >-
+      {{ 'this host has a staging copy: set appliance_staging_of' if common_is_copy
+         else 'this host is not part of a staging copy: remove appliance_staging_of, or use other hosts' }}
+    quiet: true
+  vars:
+    common_is_copy: "{{ (common_host.node_file | from_yaml).tags.custom.staging_of is defined }}"
+  when: common_host.node_file != ''
+
 - name: Check that no PgBouncer setting overrides one that the node manages
   ansible.builtin.assert:
     that: common_taken | length == 0

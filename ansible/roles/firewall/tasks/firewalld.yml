@@ -12,6 +12,9 @@
   loop: "{{ ['', '--permanent'] | product(firewall_ports) | list }}"
   vars:
     firewall_ports: >-
+      {{ _appliance_own_exporters | map('extract', _appliance_exporter_ports) | list
+         + (firewall_served if appliance_firewall | bool else []) }}
+    firewall_served: >-
       {{ [appliance_raft_port, appliance_postgres_port, appliance_http_port]
          + ([appliance_backup_port] if _appliance_wanted.backup else [])
          + ([appliance_pgbouncer_port] if _appliance_wanted.pgbouncer else [])

@@ -31,4 +31,3 @@
 
 - name: Configure firewalld
   ansible.builtin.include_tasks: firewalld.yml
-  when: not _appliance_debian

@@ -69,12 +69,12 @@
   no_log: true
   diff: false
 
-- name: Write the scrape job, and the alert rules for missing hosts
+- name: Write the scrape jobs, and the alert rules for missing hosts
   ansible.builtin.template:
     src: "{{ item }}.j2"
     dest: "{{ monitoring_cluster_dir }}/{{ item }}"
     mode: "0644"
-  loop: [job.yml, rules.yml]
+  loop: [job.yml, exporters.yml, rules.yml]
 
 - name: Revoke the tokens that this host no longer uses
   ansible.builtin.command: "{{ monitoring_command }} revoke {{ item }} --yes"
@@ -90,4 +90,4 @@
 
 - name: Record the job, whose targets are checked later
   ansible.builtin.set_fact:
-    monitoring_own_jobs: "{{ monitoring_own_jobs | d([]) + [monitoring_job] }}"
+    monitoring_own_jobs: "{{ monitoring_own_jobs | d([]) + [monitoring_job, monitoring_job ~ '-exporters'] }}"

@@ -25,6 +25,13 @@
             or _appliance_groups | length > 1
          else {'cluster': appliance_cluster, 'port': appliance_http_port} }}
 
+- name: Write the exporters' targets for file_sd_configs
+  ansible.builtin.template:
+    src: exporter-targets.yml.j2
+    dest: "{{ appliance_monitoring_dir }}/exporters-{{ hostvars[item[0]].appliance_cluster | d('main') }}.yml"
+    mode: "0644"
+  loop: "{{ _appliance_groups.values() | list }}"
+
 - name: Run Prometheus
   ansible.builtin.include_tasks: prometheus.yml
   when: appliance_prometheus | bool

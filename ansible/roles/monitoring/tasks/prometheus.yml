@@ -25,6 +25,18 @@
       {{ 'Written by pg_appliance.cluster.' in monitoring_installed.results[0].content | d('') | b64decode }}
     monitoring_exists: "{{ monitoring_installed.results | selectattr('content', 'defined') | list | length > 0 }}"
 
+- name: Check that alerts have a destination
+  ansible.builtin.assert:
+    that: monitoring_alertmanagers | length > 0
+    fail_msg: >-
+      Prometheus would send its alerts nowhere: set appliance_alertmanager_config to have Alertmanager installed, or
+      name yours under alerting.alertmanagers in appliance_prometheus_config
+    quiet: true
+
+- name: Run Alertmanager
+  ansible.builtin.include_tasks: alertmanager.yml
+  when: appliance_alertmanager_config | length > 0
+
 # Before the package, so that the check above recognizes an installation that was interrupted.
 - name: Write the options of Prometheus
   ansible.builtin.copy:
@@ -56,7 +68,7 @@
     - name: Find the jobs of all clusters
       ansible.builtin.find:
         paths: ["{{ appliance_monitoring_dir }}/clusters"]
-        patterns: [job.yml]
+        patterns: [job.yml, exporters.yml]
         recurse: true
       register: monitoring_job_files
 
@@ -81,10 +93,13 @@
           global: {scrape_interval: 15s, evaluation_interval: 15s}
           rule_files: >-
             {{ [appliance_monitoring_dir ~ '/alerts.yml']
-               + monitoring_jobs.results | map(attribute='item') | map('dirname') | product(['/rules.yml'])
-                 | map('join') | list }}
+               + monitoring_jobs.results | map(attribute='item') | map('dirname') | unique
+                 | product(['/rules.yml']) | map('join') | list }}
           scrape_configs: >-
-            {{ monitoring_jobs.results | map(attribute='content') | map('b64decode') | map('from_yaml') | list }}
+            {{ monitoring_jobs.results | map(attribute='content') | map('b64decode') | map('from_yaml') | list
+               + monitoring_alertmanager_jobs }}
+          alerting:
+            alertmanagers: "{{ monitoring_own_alertmanager }}"
       diff: false # appliance_prometheus_config may have passwords
 
     - name: Start Prometheus
@@ -96,8 +111,3 @@
     - name: Load the files, and check the result
       ansible.builtin.include_tasks: verify.yml
       when: not ansible_check_mode
-
-- name: Warn that alerts have no receiver
-  ansible.builtin.debug:
-    msg: "WARNING: Prometheus sends its alerts nowhere; set alerting.alertmanagers in appliance_prometheus_config"
-  when: not appliance_prometheus_config.alerting.alertmanagers | d([])

@@ -25,11 +25,11 @@
   delay: 2
 
 - name: Read this host's clock
-  ansible.builtin.command: date --utc +%Y-%m-%dT%H:%M:%S
+  ansible.builtin.command: date --utc '+%Y-%m-%dT%H:%M:%S%n%s'
   register: monitoring_reloaded
   changed_when: false
 
-- name: Check that Prometheus scrapes every member
+- name: Check that Prometheus scrapes every member and exporter
   when: appliance_guard | bool
   vars:
     monitoring_targets: >-
@@ -38,19 +38,47 @@
     # An earlier scrape proves nothing about the new files. The service prints its times in UTC.
     monitoring_scraped: >-
       {{ monitoring_targets | selectattr('health', 'eq', 'up')
-         | selectattr('lastScrape', 'gt', monitoring_reloaded.stdout) | list }}
+         | selectattr('lastScrape', 'gt', monitoring_reloaded.stdout_lines[0]) | list }}
   block:
     - name: Wait for a scrape of every member
       ansible.builtin.uri:
         url: http://{{ monitoring_listen }}/api/v1/targets
         use_proxy: false
       register: monitoring_scrapes
-      until: monitoring_scraped | length >= groups.nodes | length
+      until: monitoring_scraped | length >= [groups.nodes | length, monitoring_targets | length] | max
       retries: 30
       delay: 3
   rescue:
     - name: Report why Prometheus cannot scrape
       ansible.builtin.fail:
         msg: >-
-          {{ ['Prometheus has scraped ' ~ monitoring_scraped | length ~ ' of ' ~ groups.nodes | length ~ ' members']
+          {{ ['Prometheus has scraped ' ~ monitoring_scraped | length ~ ' of ' ~ monitoring_targets | length ~ ' targets']
              + monitoring_targets | map(attribute='lastError') | select | list }}
+
+- name: Check that Prometheus reaches an Alertmanager
+  block:
+    - name: Wait for a scrape of an Alertmanager
+      ansible.builtin.uri:
+        url: http://{{ monitoring_listen }}/api/v1/query?query={{ monitoring_query | urlencode }}
+        use_proxy: false
+      vars:
+        monitoring_query: >-
+          timestamp(alertmanager_build_info{job=~"appliance:alertmanager:.+"})
+          > {{ monitoring_reloaded.stdout_lines[1] }}
+      register: monitoring_reached
+      until: monitoring_reached.json.data.result | d([]) | length > 0
+      retries: 15
+      delay: 3
+  rescue:
+    - name: Read why
+      ansible.builtin.uri:
+        url: http://{{ monitoring_listen }}/api/v1/targets
+        use_proxy: false
+      register: monitoring_scrapes
+
+    - name: Report that alerts would be lost
+      ansible.builtin.fail:
+        msg: >-
+          {{ ['Prometheus reaches no Alertmanager, so its alerts would be lost']
+             + monitoring_scrapes.json.data.activeTargets | selectattr('scrapePool', 'match', 'appliance:alertmanager:')
+               | map(attribute='lastError') | select | list }}

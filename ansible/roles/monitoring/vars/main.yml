@@ -3,6 +3,22 @@ monitoring_defaults_file: /etc/default/prometheus
 monitoring_config_file: "{{ appliance_monitoring_dir }}/prometheus.yml"
 # Prometheus has no login, and would publish the metrics that http.open protects.
 monitoring_listen: 127.0.0.1:9090
+monitoring_alertmanager_listen: 127.0.0.1:9093
+monitoring_alertmanager_file: "{{ appliance_monitoring_dir }}/alertmanager.yml"
+monitoring_own_alertmanager: >-
+  {{ [{'static_configs': [{'targets': [monitoring_alertmanager_listen]}]}] if appliance_alertmanager_config else [] }}
+monitoring_alertmanagers: >-
+  {{ monitoring_own_alertmanager + appliance_prometheus_config.alerting.alertmanagers | d([]) }}
+# Prometheus contacts an Alertmanager only when an alert fires. A scrape tests the same address, TLS and login.
+monitoring_alertmanager_jobs: >-
+  {%- set jobs, only_for_alerts = [], ['api_version', 'timeout', 'path_prefix', 'alert_relabel_configs', 'sigv4'] -%}
+  {%- for each in monitoring_alertmanagers -%}
+  {%- set shared = each | dict2items | rejectattr('key', 'in', only_for_alerts) | items2dict -%}
+  {%- set path = ('/' ~ each.path_prefix | d('') ~ '/metrics') | regex_replace('/+', '/') -%}
+  {%- set name = 'appliance:alertmanager:' ~ loop.index -%}
+  {%- set _ = jobs.append(shared | combine({'job_name': name, 'metrics_path': path})) -%}
+  {%- endfor -%}
+  {{ jobs }}
 
 # These describe the cluster whose hosts are monitoring_members. cluster.yml uses them.
 monitoring_member: >-

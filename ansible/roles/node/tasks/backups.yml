@@ -1,7 +1,7 @@
 ---
 - name: List the stanzas of this cluster
   pg_appliance.cluster.stanzas:
-    cluster: "{{ appliance_cluster }}"
+    cluster: "{{ appliance_staging_of or appliance_cluster }}"
     state_dir: "{{ appliance_state_dir }}"
     owner: "{{ _appliance_owner }}"
     program: "{{ appliance_node.backup.program | d('pgbackrest') }}"
@@ -34,7 +34,7 @@
         fail_msg: >-
           {{ 'the repository cannot be read: ' ~ node_backups.problem if node_backups.problem
              else 'set appliance_restore_stanza to one of ' ~ node_stanza_summaries if node_backups.stanzas
-             else 'the repository has no backup of the cluster ' ~ appliance_cluster
+             else 'the repository has no backup of the cluster ' ~ (appliance_staging_of or appliance_cluster)
                   ~ '; check its location, or set appliance_restore_stanza or appliance_restore_repo_target_time' }}
         quiet: true
 

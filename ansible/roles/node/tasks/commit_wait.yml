@@ -8,6 +8,14 @@
       {{ node_release.path ~ '/bin/appliance' if node_release.path is defined else _appliance_program }}
     node_modules: /usr/local/lib/pg-appliance
   block:
+    # The newest headers would make dnf update the running server to their version.
+    - name: Read the version of the installed server # noqa: command-instead-of-module
+      ansible.builtin.command: >-
+        rpm --query --queryformat %{VERSION}-%{RELEASE} postgresql{{ _appliance_major }}-server
+      register: node_server_package
+      changed_when: false
+      when: not _appliance_debian and node_builder == inventory_hostname
+
     - name: Install a C compiler
       ansible.builtin.import_role:
         name: pg_appliance.cluster.common
@@ -16,7 +24,9 @@
         common_optional: true # the release may have brought the modules
         common_packages:
           - gcc
-          - "{{ 'libc6-dev' if _appliance_debian else 'postgresql' ~ _appliance_major ~ '-devel' }}"
+          - >-
+            {{ 'libc6-dev' if _appliance_debian
+               else 'postgresql' ~ _appliance_major ~ '-devel-' ~ node_server_package.stdout }}
       when: node_builder == inventory_hostname
 
     - name: Build the modules

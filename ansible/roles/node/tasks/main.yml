@@ -55,6 +55,11 @@
   ansible.builtin.include_tasks: source_login.yml
   when: _appliance_data and appliance_source_login_user != ''
 
+- name: Set up the preparation of a staging copy
+  ansible.builtin.include_role:
+    name: pg_appliance.cluster.staging
+  when: _appliance_data and appliance_staging_of != ''
+
 - name: Write node.yml
   ansible.builtin.copy:
     dest: "{{ _appliance_file }}"
@@ -93,14 +98,8 @@
         RequiresMountsFor={{ appliance_node.postgresql.wal_dir | d('/') }} {{ appliance_node.raft.dir | d('/') }}
   register: node_unit
 
-- name: Link the appliance command into /usr/local/bin
-  ansible.builtin.file:
-    path: /usr/local/bin/appliance
-    src: "{{ _appliance_program }}"
-    state: link
-    force: true
-    follow: false
-  throttle: "{{ _appliance_throttle }}"
+- name: Provide the appliance command
+  ansible.builtin.import_tasks: command.yml
 
 - name: Find node processes that need a restart
   ansible.builtin.import_tasks: outdated.yml

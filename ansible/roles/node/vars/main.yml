@@ -29,6 +29,7 @@ node_refused: >-
         ~ node_before.view.raft.refusals | d({}) | string) }}
 node_stanza_summaries: "{{ node_backups.stanzas | map(attribute='summary') | join(', ') }}"
 node_restore_arguments: >-
-  {{ ['--from-backup', appliance_restore_stanza or node_backups.stanzas[0].name, '--keep-passwords']
+  {{ ['--from-backup', appliance_restore_stanza or node_backups.stanzas[0].name]
+     + ['--without-config' if appliance_staging_of else '--keep-passwords']
      + (['--repo-target-time', appliance_restore_repo_target_time] if appliance_restore_repo_target_time else [])
      + appliance_restore_options }}

@@ -14,6 +14,10 @@
          | replace('/var/lib/appliance', appliance_state_dir) }}
     mode: "0644"
 
+- name: Let logrotate write in the state directory
+  ansible.builtin.include_tasks: selinux.yml
+  when: ansible_facts.selinux.status | d('') == 'enabled' and not _appliance_debian and not ansible_check_mode
+
 - name: Run logrotate every day
   ansible.builtin.systemd_service:
     name: logrotate.timer

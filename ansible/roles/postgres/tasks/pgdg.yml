@@ -33,20 +33,3 @@
     postgres_yum: https://download.postgresql.org/pub/repos/yum
   when: not _appliance_debian
   throttle: "{{ _appliance_throttle }}"
-
-- name: Add EPEL, which has pgBackRest's libssh2
-  when:
-    - not _appliance_debian and _appliance_wanted.backup and not ansible_check_mode
-    - common_host.packages | d([]) | intersect(['pgbackrest', 'libssh2', 'epel-release']) | length == 0
-    - inventory_hostname in groups.nodes
-  throttle: "{{ _appliance_throttle }}"
-  vars:
-    postgres_epel: https://dl.fedoraproject.org/pub/epel
-  block:
-    - name: Trust EPEL's signing key
-      ansible.builtin.rpm_key:
-        key: "{{ postgres_epel }}/RPM-GPG-KEY-EPEL-{{ ansible_facts.distribution_major_version }}"
-
-    - name: Install EPEL's repository package
-      ansible.builtin.dnf:
-        name: "{{ postgres_epel }}/epel-release-latest-{{ ansible_facts.distribution_major_version }}.noarch.rpm"

@@ -11,6 +11,11 @@
     tasks_from: release
   when: not router_shares
 
+- name: Provide the appliance command
+  ansible.builtin.include_role:
+    name: pg_appliance.cluster.node
+    tasks_from: command
+
 - name: Install PgBouncer
   ansible.builtin.include_tasks: pgbouncer.yml
   when: appliance_router_pgbouncer == ''

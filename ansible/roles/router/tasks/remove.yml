@@ -23,6 +23,12 @@
     - "{{ router_file }}"
   notify: Reload systemd
 
+- name: Remove the link to the program
+  ansible.builtin.file:
+    path: "{{ _appliance_link }}"
+    state: absent
+  when: not router_shares and 'ROUTER_TOKEN_ID' in router_before
+
 - name: Remove the router's user
   ansible.builtin.user:
     name: appliance-router
