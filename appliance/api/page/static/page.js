@@ -679,6 +679,7 @@ async function carryOut() {
 function drawDone(words) {
   fill($("answer"), signed("healthy", "Done"), words);
   fill($("checks"));
+  fill($("fields"));
   fill($("cancel"), "Close");
   $("confirm").hidden = $("again").hidden = true;
   $("cancel").focus();
