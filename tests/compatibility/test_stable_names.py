@@ -15,8 +15,8 @@ from tests.unit.cluster import recorded_formats
 
 RECORDED = {file.stem for file in stable_names.RECORDS.iterdir()}
 FROZEN = [line.split() for line in (Path(__file__).parent / "frozen.sha256").read_text().splitlines()]
-NEVER_A_CODE = {"code postgresql.parameters_tuned", "code appliance.session_module"}
-"""The scan took these names of settings for reason codes."""
+NEVER_A_CODE = {"code postgresql.parameters_tuned", "code appliance.session_module", "code listen.ini"}
+"""The scan took these names of settings and files for reason codes."""
 REMOVED = {"code sessions.unsafe_use", "field RoutersSeen.protected"}
 """Each of these has an upgrade step in the changelog."""
 

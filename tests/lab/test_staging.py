@@ -88,4 +88,4 @@ def test_a_staging_copy_is_created_and_refreshed(own_lab):
     assert "is mounted read-only" in lab.play("restore", fails=True).said
     lab.variables["appliance_config"]["backup"] = {"enabled": False}
     lab.play("restore", "-e", f"appliance_restore_ca_dir={lab.directory}")
-    assert lab.healthy().sql("SELECT count(*) FROM customers") == "101"
+    assert [host.sql("SELECT count(*) FROM customers") for host in lab] == ["101", "101"]
