@@ -203,9 +203,11 @@ class Replay:
             '  "${said:-it is not in the repository}" >&2; exit 126; }',
             f'echo "$1" >{shlex.quote(str(self._file("fetched")))}',
         ]
-        if locations := self._used_locations():
+        locations = self._used_locations()
+        # A host without data may be shared with the cluster that has written the WAL.
+        if locations or not Path(self.site.data_dir, "PG_VERSION").exists():
             guard = shlex.join([sys.executable, "-P", "-m", tablespace_guard.__name__, str(self._file("tail"))])
-            lines.append(f'{guard} "$2" {shlex.join(locations)} || exit 126')
+            lines.append(f'{guard} "$2" {shlex.join([str(self.copy), *locations])} || exit 126')
         return "\n".join([*lines, ""])
 
     def _number(self, lsn: int) -> str:

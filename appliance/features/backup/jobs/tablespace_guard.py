@@ -1,35 +1,48 @@
-"""Stop a replay before it creates a tablespace where this host's own server already has one.
+"""Stop a replay before it creates a tablespace where another server of this host already has one.
 
 Both servers would write the same files. The restore_command runs this on each segment before PostgreSQL reads it:
-`python -m ... TAIL_FILE SEGMENT LOCATION...`. The record of CREATE TABLESPACE ends with the location and a zero byte.
+`python -m ... TAIL_FILE SEGMENT COPY LOCATION...`. The locations are those of the member's own server. The record of
+CREATE TABLESPACE ends with the location and a zero byte.
 """
 
 import os
+import re
 import sys
 from pathlib import Path
 
 _PAGE_BYTES = 8192
 _FIRST_HEADER_BYTES = 40
 _HEADER_BYTES = 24
+_CREATE = re.compile(rb"\x00\x05\x00\x00.{4}(?:\xff.|\xfe.{4}).{4}(/[^\0]*)\0", re.DOTALL)
+"""The record's kind, resource manager, padding and checksum; the length of its data; the OID and the location."""
 
 
-def created_in(segment: bytes, before: bytes, locations: list[str]) -> tuple[str | None, bytes]:
-    """Return the first location that the segment names, and its end: a record may continue in the next segment."""
+def _records(segment: bytes, before: bytes) -> bytes:
+    """Remove the pages' headers. A record may have begun in the previous segment."""
     pages = (segment[at + _HEADER_BYTES : at + _PAGE_BYTES] for at in range(_PAGE_BYTES, len(segment), _PAGE_BYTES))
-    records = b"".join((before, segment[_FIRST_HEADER_BYTES:_PAGE_BYTES], *pages))
-    return next((path for path in locations if os.fsencode(path) + b"\0" in records), None), records[-_PAGE_BYTES:]
+    return b"".join((before, segment[_FIRST_HEADER_BYTES:_PAGE_BYTES], *pages))
 
 
-def main(tail_file: Path, segment: Path, locations: list[str]) -> int:
-    found, tail = created_in(segment.read_bytes(), tail_file.read_bytes() if tail_file.exists() else b"", locations)
-    tail_file.write_bytes(tail)
-    if found is not None:
-        sys.stderr.write(
-            f"appliance: the WAL creates a tablespace in {found}, which this host's server is using; take a new"
-            " backup, or use --delta to give up this member's data directory\n"
-        )
-    return int(found is not None)
+def _occupied(records: bytes, copy: Path) -> list[str]:
+    """Return the new locations that have another cluster's files. A replay that continues has made its own."""
+    own = {link.resolve() for link in copy.glob("pg_tblspc/*")}
+    created = (Path(os.fsdecode(path)) for path in _CREATE.findall(records))
+    return [str(path) for path in created if any(path.glob("PG_*")) and path.resolve() not in own]
+
+
+def main(tail_file: Path, segment: Path, copy: Path, locations: list[str]) -> int:
+    records = _records(segment.read_bytes(), tail_file.read_bytes() if tail_file.exists() else b"")
+    tail_file.write_bytes(records[-_PAGE_BYTES:])
+    if used := [path for path in locations if os.fsencode(path) + b"\0" in records]:
+        remedy = "take a new backup, or use --delta to give up this member's data directory"
+        problem = f"this host's server is using; {remedy}"
+    elif used := _occupied(records, copy):
+        problem = "has the files of another server; take a new backup, or use another host"
+    else:
+        return 0
+    sys.stderr.write(f"appliance: the WAL creates a tablespace in {used[0]}, which {problem}\n")
+    return 1
 
 
 if __name__ == "__main__":
-    sys.exit(main(Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3:]))
+    sys.exit(main(Path(sys.argv[1]), Path(sys.argv[2]), Path(sys.argv[3]), sys.argv[4:]))

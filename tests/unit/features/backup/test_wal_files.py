@@ -56,7 +56,7 @@ def guarded(tmp_path, records):
     (tmp_path / "tail").unlink(missing_ok=True)
     for segment in segments(records):
         (tmp_path / "segment").write_bytes(segment)
-        codes.append(tablespace_guard.main(tmp_path / "tail", tmp_path / "segment", ["/srv/other", LOCATION]))
+        codes.append(tablespace_guard.main(tmp_path / "tail", tmp_path / "segment", tmp_path, ["/srv/other", LOCATION]))
     return codes
 
 

@@ -1,0 +1,37 @@
+"""A cluster that is created from a backup leaves the files of another cluster on its host alone."""
+
+import pytest
+
+from tests.harness import backups
+from tests.harness.cluster import Cluster
+from tests.harness.places import give
+
+
+@pytest.mark.timeout(400)
+def test_a_replay_does_not_create_a_tablespace_in_productions_directory():
+    with Cluster(1) as production, Cluster(1, name="copy") as copy:
+        (location := production.directory / "tablespace").mkdir()
+        give(location)
+        repository = backups.with_backups(production)
+        source = backups.up(production)
+        stanza = backups.backups(source)["stanza"]
+        backups.with_repository(copy, {"path": str(repository)})
+        node = copy["n1"]
+        node.config["bootstrap"]["config"]["backup"] = {"enabled": False}
+        node.start()
+        copy.wait_until(lambda: node.view()["format"] > 1, 60, "the node is up")
+
+        source.order(f"CREATE TABLESPACE big LOCATION '{location}'")
+        source.order("CREATE TABLE customers TABLESPACE big AS SELECT 1 AS id")
+        ((lsn,),) = source.order("SELECT pg_current_wal_lsn()::text")
+        source.order("CREATE TABLE later ()")
+        segment = backups.switch_wal(source)
+        production.wait_until(lambda: backups.stored(repository, segment), 60, "the segment is archived")
+        restore = ("--from-backup", stanza, "--without-config", "--to-lsn", lsn)
+        done = node.command(
+            "bootstrap", *restore, "--backup", backups.backups(source)["backups"][0]["label"], limit_s=120
+        )
+
+        assert done.returncode != 0
+        assert f"creates a tablespace in {location}" in done.stdout + done.stderr
+        assert source.order("TABLE customers") == [(1,)]
