@@ -54,6 +54,8 @@ def hidden_setting(key: str, value: Any) -> Any:
     """Hide the secrets in a setting, keeping its structure. Pass an empty key for a whole document."""
     if isinstance(value, Mapping):
         return {name: hidden_setting(f"{key}.{name}" if key else str(name), below) for name, below in value.items()}
+    if key.startswith("roles.") and key.endswith(".parameters") and isinstance(value, str):
+        return HIDDEN  # an event has them as one text
     if key.startswith(("roles.", "databases.")) and ".parameters." not in key:  # the rest are names and keywords
         return value
     if is_secret(key):

@@ -202,6 +202,20 @@ def test_a_dotted_key_does_not_undo_an_operators_change_either(load, monkeypatch
     assert 'failover.fencing is "lease"' in module.fail_json.call_args.kwargs["msg"]
 
 
+@pytest.mark.parametrize(
+    ("stored", "inventory"),
+    [
+        ({"primary_start_timeout": "20s"}, {"master_start_timeout": 300}),
+        ({"postgresql": {"parameters": {"Work_Mem": "64MB"}}}, {"postgresql": {"parameters": {"work_mem": "8MB"}}}),
+    ],
+)
+def test_another_spelling_does_not_undo_an_operators_change_either(load, monkeypatch, stored, inventory):
+    owners, module = load("config").owners, Mock(params={"overwrite": []})
+    monkeypatch.setattr(owners, "history", lambda _: versions(("bootstrap", {}), ("", stored)))
+    owners.refuse_undoing(module, inventory)
+    assert "in the inventory" in module.fail_json.call_args.kwargs["msg"]
+
+
 def test_the_config_module_sees_each_declaration_until_it_is_stored(load):
     config, stored = load("config"), {"databases": {"shop": {"extensions": ["old"]}}}
     wanted = {

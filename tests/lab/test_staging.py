@@ -13,16 +13,20 @@ DATA = """
 CREATE ROLE reports LOGIN PASSWORD 'of production';
 CREATE SUBSCRIPTION feed CONNECTION 'host=publisher password=of-production' PUBLICATION prices WITH (connect = false);
 CREATE EXTENSION postgres_fdw;
-CREATE SERVER billing FOREIGN DATA WRAPPER postgres_fdw;
+CREATE SERVER billing FOREIGN DATA WRAPPER postgres_fdw OPTIONS (host 'production');
 CREATE USER MAPPING FOR app SERVER billing OPTIONS (password 'of production');
 SET ROLE app;
 CREATE TABLE customers AS SELECT n AS id, 'real' || n % 3 || '@example.com' AS email FROM generate_series(1, 100) n;
 ANALYZE customers;
+RESET ROLE;
+CREATE TABLE invoices (id int) PARTITION BY LIST (id);
+CREATE FOREIGN TABLE old_invoices PARTITION OF invoices DEFAULT SERVER billing;
 """
 LEFT_OF_PRODUCTION = """
 SELECT rolname FROM pg_authid WHERE rolname = 'reports' AND rolpassword IS NOT NULL
 UNION ALL SELECT subname FROM pg_subscription WHERE subenabled OR subslotname IS NOT NULL OR subconninfo ~ 'production'
 UNION ALL SELECT 'mapping' FROM pg_user_mapping WHERE umoptions IS NOT NULL
+UNION ALL SELECT srvname FROM pg_foreign_server WHERE srvoptions::text ~ 'production'
 UNION ALL SELECT attname FROM pg_stats WHERE most_common_vals::text ~ 'real[0-9]@'
 """
 
@@ -41,9 +45,9 @@ def test_a_staging_copy_is_created_and_refreshed(own_lab):
     source.sql(DATA)
     password = psycopg.conninfo.conninfo_to_dict(dsn(lab))["password"]
 
-    (lab.directory / "mask.sql").write_text("UPDATE customers SET emial = 'masked';")
+    (lab.directory / "mask.sql").write_text("BEGIN; UPDATE customers SET email = 'never committed';")
     staging = {"appliance_cluster": "stage", "appliance_staging_of": "shop", "appliance_staging_mask": "mask.sql"}
-    lab.variables |= staging | {"appliance_config": {"synchronous_mode_strict": False}}
+    lab.variables |= staging | {"appliance_config": {"synchronous_mode_strict": False, "backup": {"enabled": True}}}
     assert "correct the inventory" in lab.play("staging", fails=True).said
     assert source.sql("SELECT count(*) FROM customers") == "100"
 
@@ -55,7 +59,12 @@ def test_a_staging_copy_is_created_and_refreshed(own_lab):
     lab.nodes = {"n2": {}, "n3": {}}
     for host in lab:
         host.run(f"mount -o remount,bind,ro {SHARED}")
-    assert "emial" in lab.play("staging", fails=True).said
+    first.run("install -d -o postgres /var/lib/postgresql/appliance/data; touch /var/lib/postgresql/appliance/data/x")
+    first.run("chown postgres /var/lib/postgresql/appliance")
+    assert "needs a host without" in lab.play("staging", fails=True).said
+    first.run("test ! -e /etc/appliance/node.yml")
+    first.run("rm /var/lib/postgresql/appliance/data/x; rmdir /var/lib/postgresql/*/data")
+    assert "inside a transaction block" in lab.play("staging", fails=True).said
     assert first.run("ls /var/lib/postgresql/appliance/data", check=False) == ""
 
     (lab.directory / "mask.sql").write_text("UPDATE customers SET email = 'masked';")

@@ -3,6 +3,7 @@
 import json
 import signal
 import zipfile
+from urllib.request import Request, urlopen
 
 import psycopg
 import pytest
@@ -152,11 +153,17 @@ def test_declarations_take_effect_with_icu_and_per_grant_inheritance():
 def test_a_roles_parameters_and_an_accepted_finding_are_set_with_the_command_line(cluster):
     node = cluster.primary()
     do(node, "config", "set", "roles.batch.password=generated", "roles.batch.parameters.statement_timeout=30s")
-    do(node, "config", "set", "roles.batch.parameters.app.key=0123", "activity.exempt_roles=[batch, typo]")
+    do(node, "config", "set", "roles.batch.parameters.app.key=0123x", "activity.exempt_roles=[batch, typo]")
     with psycopg.connect(dsn(node, "--dbname", "postgres", user="batch")) as connection:
         shown = connection.execute("SELECT current_setting('statement_timeout'), current_setting('app.key')")
-        assert shown.fetchone() == ("30s", "0123")
-    assert "0123" not in json.dumps(node.get("config")["document"])
+        assert shown.fetchone() == ("30s", "0123x")
+    token = node.command("tokens", "create", "parameters-reader", "--scope", "read").stdout.strip()
+    for path in ("config", "config/history", "events", "overview"):
+        url = f"http://{node.place.host}:{node.place.http_port}/api/v1/{path}"
+        with urlopen(Request(url, headers={"authorization": f"Bearer {token}"})) as response:
+            shown = response.read()
+        assert b"batch" in shown
+        assert b"0123x" not in shown
 
     def findings(code):
         return [each for each in json.loads(node.command("doctor", "-o", "json").stdout) if each["code"] == code]

@@ -6,6 +6,8 @@ from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
 from ansible_collections.pg_appliance.cluster.plugins.module_utils.discreet import hidden
 
 REASON = "ansible"
+RENAMED = {"master_start_timeout": "primary_start_timeout", "master_stop_timeout": "primary_stop_timeout"}
+"""The cluster stores these keys of Patroni under their current names."""
 OPTIONS = {"overwrite": {"type": "list", "elements": "str", "default": []}}
 """Every module that calls `refuse_undoing` has these options."""
 
@@ -17,6 +19,9 @@ def differences(document, patch, above=""):
         document = {name: {} for name in document}
     if declared and isinstance(document, dict) and document.get("absent") is True:
         patch = {"absent": None, **patch}  # declaring it again withdraws the drop
+    if isinstance(document, dict) and above.rstrip(".").rpartition(".")[2].startswith("parameters"):
+        spelled = {name.lower(): name for name in patch}
+        document = {spelled.get(name.lower(), name): value for name, value in document.items()}
     for key, wanted in patch.items():
         present = document.get(key) if isinstance(document, dict) else None
         if declared and isinstance(wanted, (int, float)) and present == str(wanted):  # a version is stored as text
@@ -52,8 +57,8 @@ def refuse_undoing(module, settings):
 
 def _nested(settings):
     """Move each key like `backup.enabled` into its section, as the cluster does."""
-    nested = {key: value for key, value in settings.items() if "." not in key}
-    for key in settings.keys() - nested.keys():
+    nested = {RENAMED.get(key, key): value for key, value in settings.items() if "." not in key}
+    for key in (key for key in settings if "." in key):
         section, _, name = key.rpartition(".")
         nested[section] = {**(nested.get(section) or {}), name: settings[key]}
     return nested

@@ -1,13 +1,14 @@
 """Backups in `status` and `doctor`."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from appliance.cluster import old_texts
-from appliance.cluster.backup.values import Catalog
+from appliance.cluster.backup.values import Artifact, Catalog
 from appliance.cluster.causes import Failure
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.records import OperationKind
 from appliance.features.backup.errors import for_second
+from appliance.features.backup.rules.messages import DEPENDENTS
 from appliance.features.backup.second import of_repository
 from appliance.features.backup.soundness import damage_in_words, remedy, sound, unreplaced
 from appliance.features.backup.versions import NEWEST_TESTED, format_version, parse_version
@@ -62,7 +63,7 @@ def backup_view(present: CurrentStatus) -> BackupView | None:
         next_drill_s=policy.drill.next_s(now_s),
         running=running,
         pinned=backups.pinned,
-        artifacts=tuple(each for each in backups.artifacts if each.expires_s > now_s and present.report(each.member)),
+        artifacts=_listed(each for each in backups.artifacts if each.expires_s > now_s and present.report(each.member)),
         second=_second_view(present),
         last_verify=backups.last_verify,
         progress=worker.report.progress if worker is not None else "",
@@ -163,3 +164,14 @@ def _version_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, st
     if present.policy.backup.source == "standby" and len(set(versions.values())) > 1:
         detail = f"{listed}; only a standby with the primary's version takes backups"
         yield "backup.version", False, detail, "install the same version on all members"
+
+
+def _listed(artifacts: Iterable[Artifact]) -> tuple[Artifact, ...]:
+    """List the SQL for dependent objects as a later entry of its own, because clients expect one file in a result."""
+    listed = []
+    for each in artifacts:
+        scripts = tuple(file for file in each.files if file.name == DEPENDENTS)
+        listed.append(replace(each, files=tuple(file for file in each.files if file not in scripts)))
+        if scripts:
+            listed.append(replace(each, files=scripts))
+    return tuple(listed)

@@ -123,10 +123,14 @@ def test_the_sites_and_the_settings_by_role_of_patroni_5_survive_a_switchover():
         "pg_hba_primary": [*HBA, "host all writer 127.0.0.2/32 scram-sha-256"],
     }
 
+    def timeout_of(node):
+        with psycopg.connect(cluster.dsn([node]), target_session_attrs="any") as connection:
+            return connection.execute("SHOW statement_timeout").fetchone()[0]
+
     def expect_roles(primary):
         for node in cluster:
             timeout, writers = ("30s", 1) if node is primary else ("10min", 0)
-            cluster.wait_until(lambda: node.sql("SHOW statement_timeout") == [(timeout,)], 30, "its role applies")  # noqa: B023
+            cluster.wait_until(lambda: timeout_of(node) == timeout, 30, "its role applies")  # noqa: B023
             assert len(node.order("SELECT FROM pg_hba_file_rules WHERE user_name = '{writer}'")) == writers
             assert node.sql("SHOW max_connections") == [("137",)]
 

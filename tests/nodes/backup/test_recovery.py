@@ -50,6 +50,26 @@ def test_three_commands_bring_a_table_back_under_a_writer(backed_up, tmp_path):
     await_clean(backed_up)
 
 
+def test_a_result_lists_one_file_as_before_and_an_earlier_script_is_kept(backed_up, tmp_path):
+    primary = backed_up.primary()
+    primary.order("CREATE TABLE viewed AS SELECT 1 AS n; CREATE VIEW of_viewed AS TABLE viewed")
+    (script := tmp_path / "viewed.dump.dependents.sql").write_text("edited")
+    extract = ("backup", "extract", "--latest", "--database", "postgres", "--table", "viewed")
+    run(primary, *extract, "--file", str(tmp_path / "viewed.dump"))
+    assert "CREATE VIEW public.of_viewed" in script.read_text()
+    assert [path.read_text() for path in tmp_path.glob("*.before-*")] == ["edited"]
+
+    body = {"target": {"latest": True}, "database": "postgres", "tables": ["viewed"]}
+    operation = primary.post("backups/extract", body).body["id"]
+
+    def listed():
+        artifacts = primary.get("backups")["artifacts"]
+        return [[file["name"] for file in each["files"]] for each in artifacts if each["operation"] == operation]
+
+    assert backed_up.wait_until(listed, 120, "the extract is done") == [["result"], ["dependents.sql"]]
+    primary.order("DROP TABLE viewed CASCADE")
+
+
 def test_find_names_each_kind_of_accident_and_nothing_else(backed_up):
     primary = backed_up.primary()
     primary.order("CREATE DATABASE gone")

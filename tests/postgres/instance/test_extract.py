@@ -210,13 +210,24 @@ ALTER TABLE payment ALTER rental SET DEFAULT nextval('rental_id_seq');
 """
 
 
-def test_a_table_and_its_dependents_undo_a_drop_with_cascade(shop):
-    shop.sql(DEPENDENTS)
+CIRCULAR = """
+CREATE POLICY own ON rental AS RESTRICTIVE USING (id IN (TABLE above));
+CREATE FUNCTION label(rental) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT $1.id';
+CREATE INDEX ON rental (label(rental));
+CREATE FUNCTION next() RETURNS int LANGUAGE sql RETURN (SELECT max(id) FROM rental);
+ALTER TABLE rental ALTER parent SET DEFAULT next(); CREATE DOMAIN known AS int CHECK (VALUE <= next());
+CREATE CONSTRAINT TRIGGER elsewhere AFTER INSERT ON unrelated FROM rental FOR EACH ROW EXECUTE FUNCTION skip();
+"""
+
+
+@pytest.mark.parametrize("more", ["", CIRCULAR], ids=["plain", "parts that need dependents"])
+def test_a_table_and_its_dependents_undo_a_drop_with_cascade(shop, more):
+    shop.sql(DEPENDENTS + more)
     before = shop.dump("shop")
     assert "dependents.sql has the SQL for" in shop.extract("rental", into="")
     directory, conninfo = shop.site.output_dir(""), shop.server.named("shop").conninfo
     shop.sql("DROP TABLE rental CASCADE")
-    subprocess.run([shop.binaries.tool("pg_restore"), "-d", conninfo, directory / "result"], check=True)
+    subprocess.run([shop.binaries.tool("pg_restore"), "-d", conninfo, directory / "result"], check=not more)
     script = ["-1", "--set=ON_ERROR_STOP=1", "-f", directory / "dependents.sql"]
     subprocess.run([shop.binaries.tool("psql"), conninfo, *script], check=True)
     assert shop.dump("shop") == before

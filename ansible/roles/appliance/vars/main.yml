@@ -29,9 +29,8 @@ _appliance_members: >-
      or found.values() | first }}
 _appliance_play_members: "{{ ansible_play_hosts | select('in', _appliance_members) | list }}"
 _appliance_citus: "{{ appliance_citus_group is defined }}"
-# A staging copy runs no scheduled job, unless appliance_config says otherwise.
+# A staging copy runs no scheduled job, unless appliance_config says otherwise. It never has backups.
 _appliance_staging_config:
-  backup: {enabled: false}
   postgresql:
     parameters: {cron.max_running_jobs: 0, timescaledb.max_background_workers: 0}
 _appliance_staging_script: "{{ _appliance_etc }}/staging.sh"
@@ -40,8 +39,9 @@ _appliance_config: >-
   {%- set database = {} if given.database | d(none) or given.databases | d([]) else {'database': appliance_database} -%}
   {{ appliance_config | combine({'citus': given | combine(database, {'group': appliance_citus_group | int})})
      if _appliance_citus
-     else _appliance_staging_config | combine(appliance_config, recursive=true) if appliance_staging_of
-     else appliance_config }}
+     else _appliance_staging_config | combine(appliance_config, recursive=true)
+          | combine({'backup': {'enabled': false}}) | dict2items | rejectattr('key', 'match', 'backup[.]') | items2dict
+     if appliance_staging_of else appliance_config }}
 # The addresses of all hosts in `nodes`, including those of other clusters.
 _appliance_addresses: >-
   {%- set found = {} -%}

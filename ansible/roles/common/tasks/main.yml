@@ -94,6 +94,22 @@
     common_is_copy: "{{ (common_host.node_file | from_yaml).tags.custom.staging_of is defined }}"
   when: common_host.node_file != ''
 
+# Otherwise the next run of staging.yml would take that directory for the previous copy, and delete it.
+- name: Look for data on a new host of a staging copy
+  ansible.builtin.find:
+    paths: ["{{ appliance_data_dir | dirname }}"]
+    patterns: ["{{ appliance_data_dir | basename }}", "{{ appliance_data_dir | basename }}.*"]
+    file_type: any
+  register: common_other_data
+  when: appliance_staging_of != '' and common_host.node_file == ''
+
+- name: Report the data of another cluster
+  ansible.builtin.fail:
+    msg: "a new staging copy needs a host without {{ appliance_data_dir }} and without another cluster's state"
+  when:
+    - appliance_staging_of != '' and common_host.node_file == ''
+    - common_other_data.matched > 0 or common_host.has_data
+
 - name: Check that no PgBouncer setting overrides one that the node manages
   ansible.builtin.assert:
     that: common_taken | length == 0

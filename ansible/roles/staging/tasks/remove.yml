@@ -14,7 +14,6 @@
     writable: false
   when: appliance_backup_path != '' and _appliance_data and common_host.has_owner
 
-# Without a node.yml, nothing shows that a data directory is a copy. The restore then refuses it.
 - name: Delete the previous copy
   when: common_host.node_file != ''
   block:
@@ -40,6 +39,14 @@
         hidden: true
         excludes: [tls, run, pgbouncer, credentials.json, application.password, lost+found]
       register: staging_state
+
+    - name: Delete the tablespaces and the WAL that are outside the data directory
+      ansible.builtin.shell: |
+        data={{ appliance_data_dir | quote }}
+        for files in "$data"/pg_tblspc/*/PG_* "$data"/pg_wal; do
+          [ ! -d "$files" ] || rm -rf "$(readlink -f "$files")"
+        done
+      changed_when: true
 
     - name: Delete the state and the data
       ansible.builtin.file:

@@ -85,8 +85,10 @@ def extract(body: Document, file: Path | None, manner: RunOptions) -> int:
         file.touch(0o600, exist_ok=False)
         _install(partial, file)
     message = f"wrote {file}; {ended['message']}"
-    if any(each["name"] == DEPENDENTS for each in _artifact(client, ended["id"])["files"]):
-        sql_file = file.with_name(f"{file.name}.{DEPENDENTS}")
+    sql_file = file.with_name(f"{file.name}.{DEPENDENTS}")
+    if os.path.lexists(sql_file):  # it belongs to an earlier extract, and may have been edited
+        sql_file.rename(f"{sql_file}.before-{ended['id']}")
+    if DEPENDENTS in _files(client, ended["id"]):
         with _beside(sql_file) as partial:
             _download(client, ended["id"], DEPENDENTS, partial)
             _install(partial, sql_file)
@@ -122,7 +124,7 @@ def open_copy(body: Document, manner: RunOptions) -> int:
     client = connect()
     if (ended := _run(client, "open", body, manner)) is None:
         return Code.DONE
-    copy = _artifact(client, ended["id"])
+    copy = _artifacts(client, ended["id"])[0]
     text = [
         f"✓ open done: {ended['message']}",
         f"Until {utc(copy['expires_s'])}, connect on {copy['member']} as root or the node's user:",
@@ -158,16 +160,20 @@ def _run(client: Client, verb: str, body: Document, manner: RunOptions) -> Docum
     return None if answer is None else completed(client, operation, manner.timeout_s)
 
 
-def _artifact(client: Client, operation: str) -> Document:
-    artifacts: list[Document] = client.read(_BACKUPS)["artifacts"]
-    if (found := next((each for each in artifacts if each["operation"] == operation), None)) is None:
+def _artifacts(client: Client, operation: str) -> list[Document]:
+    found = [each for each in client.read(_BACKUPS)["artifacts"] if each["operation"] == operation]
+    if not found:
         raise CommandError(Code.FAILED, f"the result of operation {operation} is gone; see `appliance status`")
     return found
 
 
+def _files(client: Client, operation: str) -> dict[str, Document]:
+    return {file["name"]: file for each in _artifacts(client, operation) for file in each["files"]}
+
+
 def _download(client: Client, operation: str, name: str, file: IO[bytes]) -> None:
     """Fetch one file of the result, and check it. A broken transfer continues where it stopped."""
-    (expected,) = (each for each in _artifact(client, operation)["files"] if each["name"] == name)
+    expected = _files(client, operation)[name]
     digest = hashlib.sha256()
     problem = "it is incomplete or damaged"
     path = f"{_BACKUPS}/results/{operation}"

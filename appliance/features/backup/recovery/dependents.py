@@ -18,6 +18,8 @@ _DROPPED_WITH = """
 """An object, one that goes with it, and whether that is its part. A view goes with the rule that defines it."""
 _NOT_IN_THE_EXTRACT = """
     SELECT tableoid || ' ' || oid FROM pg_publication_rel WHERE prrelid = ANY ($1::oid[])
+    UNION ALL SELECT unnest(ARRAY[tableoid || ' ' || oid, '2606 ' || tgconstraint]) FROM pg_trigger
+    WHERE tgconstrrelid = ANY ($1::oid[]) AND tgrelid <> ALL ($1::oid[]) AND NOT tgisinternal
     UNION ALL SELECT tableoid || ' ' || oid FROM (
         SELECT tableoid, oid, conrelid FROM pg_constraint WHERE contype IN ('f', 't')
         UNION ALL SELECT tableoid, oid, tgrelid FROM pg_trigger WHERE NOT tgisinternal
@@ -29,12 +31,13 @@ _INLINED = """
         SELECT d.tableoid || ' ' || d.oid, format('ALTER TABLE ONLY %s ALTER %I SET DEFAULT %s;', adrelid::regclass,
             attname, pg_get_expr(adbin, adrelid))
         FROM pg_attrdef d JOIN pg_attribute ON (attrelid, attnum, attgenerated) = (adrelid, adnum, '')
-        UNION ALL SELECT tableoid || ' ' || oid, format('ALTER TABLE %s ADD CONSTRAINT %I %s;', conrelid::regclass,
+        UNION ALL SELECT tableoid || ' ' || oid, format('ALTER %s ADD CONSTRAINT %I %s;',
+            CASE conrelid WHEN 0 THEN 'DOMAIN ' || contypid::regtype ELSE 'TABLE ' || conrelid::regclass END,
             conname, pg_get_constraintdef(oid))
-        FROM pg_constraint WHERE contype = 'c' AND conrelid <> 0 AND conislocal
+        FROM pg_constraint WHERE contype = 'c' AND conislocal
     ) AS parts (identity, sql) WHERE identity = ANY (string_to_array($1, ',')) ORDER BY 1
 """
-"""pg_dump writes most defaults and checks of a table into its CREATE TABLE, so they have no entry of their own."""
+"""pg_dump writes most defaults and checks into CREATE TABLE or CREATE DOMAIN, so they have no entry of their own."""
 _STORE = (
     "CREATE SCHEMA appliance_extract",
     "CREATE TABLE appliance_extract.dependents (sql text)",
@@ -51,8 +54,10 @@ def dependents_of(database: Database, tables: Sequence[str], *, into: bool) -> s
     edges = database.ask(_DROPPED_WITH)
     start = {f"1259 {oid}" for oid in tables}
     parts = reachable(graph_of(edge[:2] for edge in edges if edge[2] == "t"), start)
-    dropped = reachable(graph_of(edge[:2] for edge in edges), start)
-    return (dropped - parts) | set(database.column(_NOT_IN_THE_EXTRACT, oid_array(tables), str(into)))
+    graph = graph_of(edge[:2] for edge in edges)
+    # A part that needs one of the others, such as a policy that reads a view, cannot be restored before it.
+    lost = reachable(graph, reachable(graph, start) - parts)
+    return lost | set(database.column(_NOT_IN_THE_EXTRACT, oid_array(tables), str(into)))
 
 
 def write_sql(schema: Archive, objects: Collection[str], file: Path) -> int:
