@@ -19,6 +19,7 @@
         quiet: true
   vars:
     common_during_upgrade: true
+    common_destroys: true
     wiped: >-
       {{ (copies.files | map(attribute='path') | list + _appliance_wiped) | unique if appliance_wipe | bool else [] }}
     last: "{{ common_host.neighbors | length == 0 }}"

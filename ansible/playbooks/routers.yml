@@ -12,10 +12,17 @@
         that: groups.routers | d([]) | length > 0
         fail_msg: "the inventory has no hosts in the group `routers`; groups found: {{ groups | join(', ') }}"
         quiet: true
+
+    - name: Check whether site.yml has set up the exporters, whose firewall rules stay as they are
+      ansible.builtin.stat:
+        path: >-
+          /etc/systemd/system/multi-user.target.wants/appliance-node-exporter{{ _appliance_suffix }}.service
+      register: routers_exporter
   roles:
     - role: pg_appliance.cluster.appliance
     - role: pg_appliance.cluster.firewall
-      when: _appliance_wanted.firewall
+      _appliance_exporters: "{{ routers_exporter.stat.exists }}"
+      when: appliance_firewall | bool
   tasks:
     - name: Add the routers to the pg_hba of appliance_config
       pg_appliance.cluster.config:

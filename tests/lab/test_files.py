@@ -63,7 +63,14 @@ def test_every_variable_is_specified_with_its_default_and_used():
         if f.suffix in {".yml", ".j2"} and f not in declaring and not f.is_symlink()
     ]
     variable = re.compile(r"(?<!/)\bappliance_\w+\b(?!{)")  # neither a path nor a metric with labels
-    assert {name for file in files for name in variable.findall(file.read_text())} == set(options)
+    of_the_product = {
+        "appliance_exporter",
+        "appliance_replication",
+        "appliance_rewind",
+        "appliance_restored_",
+        "appliance_info",
+    }
+    assert {name for file in files for name in variable.findall(file.read_text())} - of_the_product == set(options)
 
 
 PLAYBOOKS = sorted(file.name for file in ANSIBLE.glob("playbooks/*.yml"))
@@ -205,6 +212,11 @@ def test_a_dotted_key_does_not_undo_an_operators_change_either(load, monkeypatch
 @pytest.mark.parametrize(
     ("stored", "inventory"),
     [
+        ({"logical_slots": {"hold_back": False}}, {"manage_synchronized_standby_slots": True}),
+        (
+            {"postgresql": {"parameters": {"wal_keep_size": "9GB"}}},
+            {"postgresql": {"parameters": {"wal_keep_segments": 8}}},
+        ),
         ({"primary_start_timeout": "20s"}, {"master_start_timeout": 300}),
         ({"postgresql": {"parameters": {"Work_Mem": "64MB"}}}, {"postgresql": {"parameters": {"work_mem": "8MB"}}}),
     ],
@@ -487,7 +499,7 @@ def test_the_firewall_admits_the_other_site_and_the_arbiter_to_their_ports_only(
         "hosts": "nodes",
         "gather_facts": False,
         "vars_files": [str(ANSIBLE / f"roles/appliance/{part}/main.yml") for part in ("defaults", "vars")],
-        "tasks": [{"template": template, "vars": {"_appliance_wanted": {"backup": True}}}],
+        "tasks": [{"template": template, "vars": {"_appliance_wanted": {"backup": True}, "appliance_firewall": True}}],
     }
     (tmp_path / "play.yml").write_text(yaml.safe_dump([play]))
     (tmp_path / "hosts").write_text(
@@ -586,7 +598,10 @@ def test_a_citus_member_has_its_own_group_as_raft_peers_and_admits_the_others(tm
         "gather_facts": False,
         "vars_files": [str(ANSIBLE / f"roles/appliance/{part}/main.yml") for part in ("defaults", "vars")],
         "tasks": [
-            {"template": {"src": str(ANSIBLE / "roles" / source), "dest": str(tmp_path / name)}, "vars": variables}
+            {
+                "template": {"src": str(ANSIBLE / "roles" / source), "dest": str(tmp_path / name)},
+                "vars": variables | {"appliance_firewall": True},
+            }
             for name, source in templates.items()
         ],
     }

@@ -15,6 +15,7 @@ def render(directory, monitoring, variables, node_file=""):
     """Return node.yml and the firewall's rules of a node."""
     sources = {"node": "node/templates/node.yml.j2", "rules": "firewall/templates/firewall.nft.j2"}
     facts = {"node_adopted": {}, "_appliance_bin_dir": "/usr/bin"}
+    facts |= {"appliance_firewall": True, "firewall_resolved": {"results": [{"stdout_lines": ["192.0.2.9 STREAM"]}]}}
     facts["common_host"] = {"has_data": bool(node_file), "has_watchdog": False, "node_file": node_file}
     tasks = [
         {"template": {"src": str(ANSIBLE / "roles" / source), "dest": str(directory / name)}, "vars": facts}
@@ -43,15 +44,17 @@ def test_only_a_new_cluster_gains_https(tmp_path, monitoring, variables, node_fi
     assert node["http"].get("tls", False) == https
     assert "open" not in node["http"]
     assert ("tcp dport { 8008 } ip saddr 192.0.2.9 accept" in rules) == admitted
+    assert ("tcp dport { 9100, 9187 } ip saddr 192.0.2.9 accept" in rules) == bool(monitoring)
 
 
-def test_without_the_variable_a_monitoring_host_gets_only_its_three_files(tmp_path):
+def test_without_the_variable_a_monitoring_host_gets_only_its_files(tmp_path):
     (tmp_path / "hosts").write_text(
         f"[nodes]\npg1 {LOCAL} appliance_address=192.0.2.1\n[monitoring]\nmon1 {LOCAL}\n"
         f"[all:vars]\nansible_become=false\nappliance_monitoring_dir={tmp_path}/files\n"
     )
     run(tmp_path, tmp_path, f"ansible-playbook -i hosts {ANSIBLE}/playbooks/site.yml --limit mon1")
-    assert {file.name for file in (tmp_path / "files").iterdir()} == {"alerts.yml", "grafana.json", "targets-main.yml"}
+    written = {file.name for file in (tmp_path / "files").iterdir()}
+    assert written == {"alerts.yml", "grafana.json", "targets-main.yml", "exporters-main.yml"}
     assert yaml.safe_load((tmp_path / "files/targets-main.yml").read_text()) == [{"targets": ["192.0.2.1:8008"]}]
 
 

@@ -21,6 +21,7 @@ Groups = Mapping[str, Sequence[str]]
 NAME = re.compile(r"[a-z][a-z0-9_-]{0,22}")
 PORTS = {"raft": 7400, "http": 8008, "postgres": 5432, "pgbouncer": 6432, "backup": 8432}
 STORES = ("path", "s3", "azure", "gcs")
+EXPORTER_PORTS = (9100, 9187)
 HAPROXY_PORTS = {"haproxy": 5000, "haproxy_replica": 5001}
 
 
@@ -114,6 +115,8 @@ def _planned(own: Variables) -> Claim:
     claim = _claim(place["unit"], merge_hash(node, dict(own.get("appliance_node") or {})))
     if _on(own, "firewall"):  # its rules cover these ports even if nothing listens
         claim.ports.update(str(place[key]) for key in ("postgres_port", "pgbouncer_port"))
+    if own.get("groups", {}).get("monitoring") and ("appliance_exporters" not in own or _on(own, "exporters")):
+        claim.ports.update(str(port + int(own.get("appliance_port_offset", 0))) for port in EXPORTER_PORTS)
     if not place["suffix"] and (_on(own, "haproxy") or _on(own, "firewall")):
         claim.ports.update(str(own.get(f"appliance_{key}_port", port)) for key, port in HAPROXY_PORTS.items())
     return claim

@@ -8,6 +8,7 @@ from ansible_collections.pg_appliance.cluster.plugins.module_utils.discreet impo
 REASON = "ansible"
 RENAMED = {"master_start_timeout": "primary_start_timeout", "master_stop_timeout": "primary_stop_timeout"}
 """The cluster stores these keys of Patroni under their current names."""
+HOLD_BACK = "manage_synchronized_standby_slots"
 OPTIONS = {"overwrite": {"type": "list", "elements": "str", "default": []}}
 """Every module that calls `refuse_undoing` has these options."""
 
@@ -56,11 +57,17 @@ def refuse_undoing(module, settings):
 
 
 def _nested(settings):
-    """Move each key like `backup.enabled` into its section, as the cluster does."""
+    """Move each key like `backup.enabled` into its section, and convert Patroni's keys, as the cluster does."""
     nested = {RENAMED.get(key, key): value for key, value in settings.items() if "." not in key}
     for key in (key for key in settings if "." in key):
         section, _, name = key.rpartition(".")
         nested[section] = {**(nested.get(section) or {}), name: settings[key]}
+    if HOLD_BACK in nested:
+        nested["logical_slots"] = {"hold_back": nested.pop(HOLD_BACK), **(nested.get("logical_slots") or {})}
+    parameters = (nested.get("postgresql") or {}).get("parameters") or {}
+    if str(segments := parameters.get("wal_keep_segments")).isdecimal():
+        converted = {"wal_keep_size": f"{16 * int(segments)}MB", **parameters}
+        nested["postgresql"] = {**nested["postgresql"], "parameters": converted}
     return nested
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from appliance.features.backup.jobs import tablespace_guard
 from tests.harness import backups
 from tests.harness.cluster import Cluster
 from tests.harness.places import give
@@ -35,3 +36,19 @@ def test_a_replay_does_not_create_a_tablespace_in_productions_directory():
         assert done.returncode != 0
         assert f"creates a tablespace in {location}" in done.stdout + done.stderr
         assert source.order("TABLE customers") == [(1,)]
+
+
+def test_the_guard_admits_a_location_that_an_earlier_attempt_found_free(tmp_path):
+    for name in ("copy", "other", "location"):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "PG_VERSION").write_text("15\n")
+    path = bytes(tmp_path / "location")
+    record = b"\0\5\0\0CRC." + bytes([0xFF, len(path) + 5]) + b"OID." + path + b"\0"
+    (tmp_path / "segment").write_bytes(bytes(100) + record)
+
+    def guard(copy):
+        return tablespace_guard.main(tmp_path / "tail", tmp_path / "segment", tmp_path / copy, [])
+
+    assert guard("copy") == 0
+    (tmp_path / "location/PG_15_202209061").mkdir()
+    assert (guard("copy"), guard("other")) == (0, 1)

@@ -95,20 +95,23 @@
   when: common_host.node_file != ''
 
 # Otherwise the next run of staging.yml would take that directory for the previous copy, and delete it.
-- name: Look for data on a new host of a staging copy
-  ansible.builtin.find:
-    paths: ["{{ appliance_data_dir | dirname }}"]
-    patterns: ["{{ appliance_data_dir | basename }}", "{{ appliance_data_dir | basename }}.*"]
-    file_type: any
-  register: common_other_data
-  when: appliance_staging_of != '' and common_host.node_file == ''
+- name: Check that a new host of a staging copy has no data
+  when: appliance_staging_of != '' and common_host.node_file == '' and not common_destroys | d(false)
+  vars:
+    common_name: "{{ appliance_data_dir | normpath | basename }}"
+  block:
+    - name: Look for a data directory and its copies
+      ansible.builtin.find:
+        paths: ["{{ appliance_data_dir | normpath | dirname }}"]
+        patterns: ["{{ common_name | regex_escape }}([.].*)?$"]
+        use_regex: true
+        file_type: any
+      register: common_other_data
 
-- name: Report the data of another cluster
-  ansible.builtin.fail:
-    msg: "a new staging copy needs a host without {{ appliance_data_dir }} and without another cluster's state"
-  when:
-    - appliance_staging_of != '' and common_host.node_file == ''
-    - common_other_data.matched > 0 or common_host.has_data
+    - name: Report the data of another cluster
+      ansible.builtin.fail:
+        msg: "a new staging copy needs a host without {{ appliance_data_dir }} and without another cluster's state"
+      when: common_other_data.matched > 0 or common_host.has_data
 
 - name: Check that no PgBouncer setting overrides one that the node manages
   ansible.builtin.assert:

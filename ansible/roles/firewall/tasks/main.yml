@@ -6,6 +6,27 @@
   vars:
     common_packages: "{{ _appliance_packages.firewall }}"
 
+# With a name in the rules, nft would need DNS at every boot.
+- name: Resolve the addresses of the monitoring hosts
+  ansible.builtin.command:
+    argv: [getent, ahosts, "{{ hostvars[item].appliance_address | d(hostvars[item].ansible_host) | d(item) }}"]
+  loop: "{{ groups.monitoring | d([]) if _appliance_exporters else [] }}"
+  register: firewall_resolved
+  changed_when: false
+  failed_when: false
+  check_mode: false
+
+- name: Check that the members know the address of each monitoring host
+  ansible.builtin.assert:
+    that: item.rc == 0 and (item.item in groups.nodes or item.stdout is not match('127[.]|::1 '))
+    fail_msg: >-
+      only {{ item.item }} may reach the exporters, but its address is unknown here: set its appliance_address, or set
+      appliance_exporters to false
+    quiet: true
+  loop: "{{ firewall_resolved.results }}"
+  loop_control:
+    label: "{{ item.item }}"
+
 - name: Write the firewall rules
   ansible.builtin.template:
     src: firewall.nft.j2

@@ -52,7 +52,7 @@
     - name: Report why Prometheus cannot scrape
       ansible.builtin.fail:
         msg: >-
-          {{ ['Prometheus has scraped ' ~ monitoring_scraped | length ~ ' of ' ~ monitoring_targets | length ~ ' targets']
+          {{ ['targets scraped: ' ~ monitoring_scraped | length ~ ' of ' ~ monitoring_targets | length]
              + monitoring_targets | map(attribute='lastError') | select | list }}
 
 - name: Check that Prometheus reaches an Alertmanager

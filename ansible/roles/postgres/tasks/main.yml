@@ -3,7 +3,10 @@
 - name: Install PostgreSQL and the packages for later roles
   ansible.builtin.import_tasks: install.yml
   vars:
-    postgres_later: "{{ _appliance_wanted | dict2items | selectattr('value') | map(attribute='key') | list }}"
+    # The exporters' packages enable services, so their role first checks for other exporters.
+    postgres_later: >-
+      {{ _appliance_wanted | dict2items | selectattr('value') | map(attribute='key') | reject('search', 'exporter')
+         | list }}
     postgres_more: "{{ ['logrotate'] + postgres_later | map('extract', _appliance_packages) | flatten }}"
 
 - name: Configure rotation of the PostgreSQL log

@@ -42,10 +42,11 @@
 
     - name: Delete the tablespaces and the WAL that are outside the data directory
       ansible.builtin.shell: |
-        data={{ appliance_data_dir | quote }}
-        for files in "$data"/pg_tblspc/*/PG_* "$data"/pg_wal; do
-          [ ! -d "$files" ] || rm -rf "$(readlink -f "$files")"
-        done
+        data={{ appliance_data_dir | normpath | quote }}
+        [ -e "$data/PG_VERSION" ] || exit 0
+        rm -rf "$data"/pg_tblspc/*/PG_"$(cat "$data/PG_VERSION")"_*
+        wal=$(readlink "$data/pg_wal") || exit 0
+        case ${wal##*/} in "${data##*/}"-????????) rm -rf "$(readlink -f "$data/pg_wal")" ;; esac
       changed_when: true
 
     - name: Delete the state and the data

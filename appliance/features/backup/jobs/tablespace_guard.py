@@ -8,6 +8,8 @@ CREATE TABLESPACE ends with the location and a zero byte.
 import os
 import re
 import sys
+import zlib
+from contextlib import suppress
 from pathlib import Path
 
 _PAGE_BYTES = 8192
@@ -23,11 +25,15 @@ def _records(segment: bytes, before: bytes) -> bytes:
     return b"".join((before, segment[_FIRST_HEADER_BYTES:_PAGE_BYTES], *pages))
 
 
-def _occupied(records: bytes, copy: Path) -> list[str]:
-    """Return the new locations that have another cluster's files. A replay that continues has made its own."""
-    own = {link.resolve() for link in copy.glob("pg_tblspc/*")}
-    created = (Path(os.fsdecode(path)) for path in _CREATE.findall(records))
-    return [str(path) for path in created if any(path.glob("PG_*")) and path.resolve() not in own]
+def _claim(location: Path, copy: Path) -> bool:
+    """Return whether no other cluster has files there. A mark lets a later attempt recognize its own."""
+    mark = location / f".appliance-{zlib.crc32(os.fsencode(copy)):08x}"
+    major = (copy / "PG_VERSION").read_text().strip()
+    if any(location.glob(f"PG_{major}_*")):
+        return mark.exists()
+    with suppress(OSError):  # PostgreSQL reports a missing location
+        mark.touch()
+    return True
 
 
 def main(tail_file: Path, segment: Path, copy: Path, locations: list[str]) -> int:
@@ -36,8 +42,8 @@ def main(tail_file: Path, segment: Path, copy: Path, locations: list[str]) -> in
     if used := [path for path in locations if os.fsencode(path) + b"\0" in records]:
         remedy = "take a new backup, or use --delta to give up this member's data directory"
         problem = f"this host's server is using; {remedy}"
-    elif used := _occupied(records, copy):
-        problem = "has the files of another server; take a new backup, or use another host"
+    elif used := [path for path in map(os.fsdecode, _CREATE.findall(records)) if not _claim(Path(path), copy)]:
+        problem = "has the files of another server; use another host, or move them away if that server is gone"
     else:
         return 0
     sys.stderr.write(f"appliance: the WAL creates a tablespace in {used[0]}, which {problem}\n")

@@ -54,7 +54,7 @@ def dependents_of(database: Database, tables: Sequence[str], *, into: bool) -> s
     edges = database.ask(_DROPPED_WITH)
     start = {f"1259 {oid}" for oid in tables}
     parts = reachable(graph_of(edge[:2] for edge in edges if edge[2] == "t"), start)
-    graph = graph_of(edge[:2] for edge in edges)
+    graph = graph_of(edge[:2] for edge in edges if edge[1] not in start)
     # A part that needs one of the others, such as a policy that reads a view, cannot be restored before it.
     lost = reachable(graph, reachable(graph, start) - parts)
     return lost | set(database.column(_NOT_IN_THE_EXTRACT, oid_array(tables), str(into)))
