@@ -25,7 +25,10 @@ PREPARED = (
 )
 """Installed once here, instead of by the playbook on each host."""
 COMPILER = ("gcc", "libc6-dev")
-TIDY = "pg_dropcluster $(ls /etc/postgresql) main; systemctl disable pgbouncer haproxy"
+TIDY = (
+    "pg_dropcluster $(ls /etc/postgresql) main;"
+    " systemctl disable pgbouncer haproxy prometheus-node-exporter prometheus-postgres-exporter"
+)
 USER = "vagrant"
 _TRUSTED = "etc/ssl/certs/ca-certificates.crt"
 
