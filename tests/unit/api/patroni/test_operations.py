@@ -8,6 +8,7 @@ import pytest
 
 from appliance.api.patroni import operations
 from appliance.cluster.records import Phase, RestartWish
+from appliance.cluster.state import FORMAT
 from appliance.cluster.values import Rest
 from appliance.features.reload.rules import ReloadRequest
 from appliance.ha.model.requests import Cancel, Configure, Failover, Reinit, Restart, Switchover
@@ -39,6 +40,7 @@ def test_a_switchover_to_anybody(trusted, node):
 
 @pytest.mark.parametrize(("candidate", "zone"), [("", "west"), ("pg3", "")])
 def test_a_switchover_to_a_site_chooses_in_that_zone_unless_it_has_a_candidate(trusted, node, candidate, zone):
+    node.value = replace(node.value, state=replace(node.value.state, format=FORMAT))
     node.answer = OperatorAnswer("refused", message="no member fits")
     assert post(trusted, "/switchover", {"leader": "pg1", "site": "west", "candidate": candidate})[0] == 412
     assert node.requests[0].wish == Switchover(candidate, "pg1", zone=zone)
