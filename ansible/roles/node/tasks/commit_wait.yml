@@ -9,11 +9,9 @@
     node_modules: /usr/local/lib/pg-appliance
   block:
     # The newest headers would make dnf update the running server to their version.
-    - name: Read the version of the installed server # noqa: command-instead-of-module
-      ansible.builtin.command: >-
-        rpm --query --queryformat %{VERSION}-%{RELEASE} postgresql{{ _appliance_major }}-server
-      register: node_server_package
-      changed_when: false
+    - name: Read the version of the installed server
+      ansible.builtin.package_facts:
+        manager: rpm
       when: not _appliance_debian and node_builder == inventory_hostname
 
     - name: Install a C compiler
@@ -21,12 +19,13 @@
         name: pg_appliance.cluster.common
         tasks_from: packages
       vars:
+        node_server: "{{ ansible_facts.packages['postgresql' ~ _appliance_major ~ '-server'] | last }}"
         common_optional: true # the release may have brought the modules
         common_packages:
           - gcc
           - >-
             {{ 'libc6-dev' if _appliance_debian
-               else 'postgresql' ~ _appliance_major ~ '-devel-' ~ node_server_package.stdout }}
+               else 'postgresql' ~ _appliance_major ~ '-devel-' ~ node_server.version ~ '-' ~ node_server.release }}
       when: node_builder == inventory_hostname
 
     - name: Build the modules
