@@ -20,12 +20,10 @@ from appliance.cluster.state import ClusterState
 from appliance.features.declared import locales
 from appliance.features.declared.locales import Locale, folded
 from appliance.frozen import frozen
-from appliance.postgres.client.search_path import names_of
+from appliance.postgres.client.search_path import LIST_PARAMETERS, names_of
 
 _INVALID = -2
 """The connection limit of a database after an interrupted DROP DATABASE."""
-_QUOTED_LISTS = frozenset({"search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"})
-"""PostgreSQL would take one literal with commas for a single element of these lists."""
 UNFINISHED = 2**31 - 1
 """The connection limit that marks a new, closed database until its privileges are set, also across a failover."""
 
@@ -117,7 +115,7 @@ def setting_steps(wanted: Mapping[str, Role], found: Mapping[tuple[str, str], st
 
 
 def _elements(parameter: str, value: str) -> list[str]:
-    if parameter not in _QUOTED_LISTS:
+    if parameter not in LIST_PARAMETERS:
         return [value]
     return names_of(value) or [""]
 

@@ -4,6 +4,8 @@ import json
 import re
 from collections.abc import Callable, Iterable, Sequence
 
+LIST_PARAMETERS = frozenset({"search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"})
+"""Their stored values are lists of quoted names. `SET` would take one literal with commas for a single name."""
 _ITEM = re.compile(r'"((?:[^"]|"")*)"|([^\s,]+)')
 _STORED = """
 SELECT substr(entry, 13) FROM pg_db_role_setting, unnest(setconfig) AS entry

@@ -38,7 +38,7 @@ def test_a_replay_does_not_create_a_tablespace_in_productions_directory():
         assert source.order("TABLE customers") == [(1,)]
 
 
-def test_the_guard_admits_a_location_that_an_earlier_attempt_found_free(tmp_path):
+def test_the_guard_admits_only_a_free_location_or_the_copys_own(tmp_path):
     for name in ("copy", "other", "location"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "PG_VERSION").write_text("15\n")
@@ -50,5 +50,15 @@ def test_the_guard_admits_a_location_that_an_earlier_attempt_found_free(tmp_path
         return tablespace_guard.main(tmp_path / "tail", tmp_path / "segment", tmp_path / copy, [])
 
     assert guard("copy") == 0
+    assert [file.name for file in (tmp_path / "location").iterdir()] == ["PG_VERSION"]
     (tmp_path / "location/PG_15_202209061").mkdir()
+    assert guard("copy") == 1
+    (tmp_path / "copy/pg_tblspc").mkdir()
+    (tmp_path / "copy/pg_tblspc/16384").symlink_to(tmp_path / "location")
     assert (guard("copy"), guard("other")) == (0, 1)
+
+
+def test_a_row_that_imitates_the_record_stops_no_replay(tmp_path):
+    (tmp_path / "PG_VERSION").write_text("15\n")
+    (tmp_path / "segment").write_bytes(bytes(100) + b"\0\5\0\0CRC.\xff\1OID./" + b"[\xfe" * 3000 + b"\0")
+    assert tablespace_guard.main(tmp_path / "tail", tmp_path / "segment", tmp_path, []) == 0

@@ -18,7 +18,9 @@
 
 - name: Check that the members know the address of each monitoring host
   ansible.builtin.assert:
-    that: item.rc == 0 and (item.item in groups.nodes or item.stdout is not match('127[.]|::1 '))
+    that:
+      - item.rc == 0
+      - item.cmd[-1] in _appliance_addresses.values() or item.stdout is not match('127[.]|::1 ')
     fail_msg: >-
       only {{ item.item }} may reach the exporters, but its address is unknown here: set its appliance_address, or set
       appliance_exporters to false

@@ -5,11 +5,10 @@ Both servers would write the same files. The restore_command runs this on each s
 CREATE TABLESPACE ends with the location and a zero byte.
 """
 
+import glob
 import os
 import re
 import sys
-import zlib
-from contextlib import suppress
 from pathlib import Path
 
 _PAGE_BYTES = 8192
@@ -25,15 +24,14 @@ def _records(segment: bytes, before: bytes) -> bytes:
     return b"".join((before, segment[_FIRST_HEADER_BYTES:_PAGE_BYTES], *pages))
 
 
-def _claim(location: Path, copy: Path) -> bool:
-    """Return whether no other cluster has files there. A mark lets a later attempt recognize its own."""
-    mark = location / f".appliance-{zlib.crc32(os.fsencode(copy)):08x}"
+def _is_occupied(location: str, copy: Path) -> bool:
+    """Return whether it has files of this major version, and the copy does not link to it, as a resumed replay does.
+
+    A row can imitate the record, so the location may be any text.
+    """
     major = (copy / "PG_VERSION").read_text().strip()
-    if any(location.glob(f"PG_{major}_*")):
-        return mark.exists()
-    with suppress(OSError):  # PostgreSQL reports a missing location
-        mark.touch()
-    return True
+    found = glob.glob(f"{glob.escape(location)}/PG_{major}_*")  # Path.glob raises for an unusable path
+    return bool(found) and Path(location).resolve() not in {link.resolve() for link in copy.glob("pg_tblspc/*")}
 
 
 def main(tail_file: Path, segment: Path, copy: Path, locations: list[str]) -> int:
@@ -42,8 +40,8 @@ def main(tail_file: Path, segment: Path, copy: Path, locations: list[str]) -> in
     if used := [path for path in locations if os.fsencode(path) + b"\0" in records]:
         remedy = "take a new backup, or use --delta to give up this member's data directory"
         problem = f"this host's server is using; {remedy}"
-    elif used := [path for path in map(os.fsdecode, _CREATE.findall(records)) if not _claim(Path(path), copy)]:
-        problem = "has the files of another server; use another host, or move them away if that server is gone"
+    elif used := [path for path in map(os.fsdecode, _CREATE.findall(records)) if _is_occupied(path, copy)]:
+        problem = "has files of another server or an earlier attempt; move them away if unused, or use another host"
     else:
         return 0
     sys.stderr.write(f"appliance: the WAL creates a tablespace in {used[0]}, which {problem}\n")

@@ -19,7 +19,7 @@ from appliance.features.backup.recovery.staging import drop_staging, staging_nam
 from appliance.features.backup.rules.messages import DEPENDENTS, RESULT
 from appliance.frozen import replace
 from appliance.postgres.client.database import Database
-from appliance.postgres.client.search_path import names_of
+from appliance.postgres.client.search_path import LIST_PARAMETERS, names_of
 from appliance.postgres.config.settings import SUPERUSER
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
@@ -27,8 +27,6 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.words import counted, size
 
 _PG_CRON = re.compile(r"[A-Z ]+ (?:cron|- SCHEMA cron|- pg_cron|- EXTENSION pg_cron) ")
-_LISTS = frozenset({"search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"})
-"""Their stored values are lists of quoted names."""
 _AFTERWARDS = re.compile(r"ACL (?!- FOREIGN SERVER )|COMMENT |SECURITY LABEL ")
 """An owner may have revoked privileges that restoring its objects needs. A foreign table needs those of its server."""
 _READ_BY_FUNCTIONS = ("TimeZone", "DateStyle", "IntervalStyle", "bytea_output")
@@ -206,7 +204,7 @@ def _apply_settings(database: Database, needs: Needs) -> Iterator[tuple[str, str
     roles = {"", *database.column("SELECT rolname FROM pg_roles")}
     for role, name, value in (each for each in needs.settings if each[0] in roles):
         items = names_of(value)
-        values = items if name in _LISTS and items else [value]
+        values = items if name in LIST_PARAMETERS and items else [value]
         template = f"ALTER ROLE {'%I' if role else 'ALL%s'} IN DATABASE %I SET %I = {', '.join(['%L'] * len(values))}"
         try:
             database.execute(template, role, database.name, name, *values)
