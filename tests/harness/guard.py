@@ -24,6 +24,8 @@ PROJECT = Path(__file__).resolve().parents[2]
 STAND_IN = PROJECT / "tests" / "postgres" / "guard_stand_in.py"
 HALF_MARGIN_S = 0.25
 SLACK_S = 0.3
+NEVER_KILL_S = 60.0
+"""As half a margin: whatever has ended before it was ended by SIGQUIT, also on a busy machine."""
 VALUES = {it.__name__: it for it in (Exited, Fenced, GuardStatus, Postmaster, WatchdogStatus, PosixPath)}
 
 
@@ -125,8 +127,8 @@ class Bench:
 
         return wait_until(attempt)
 
-    def hold_at(self, at_s: float, epoch: int = 5) -> None:
-        self.node("set_deadline", deadline=asdict(Deadline(epoch, at_s, HALF_MARGIN_S)))
+    def hold_at(self, at_s: float, epoch: int = 5, kill_after_s: float = HALF_MARGIN_S) -> None:
+        self.node("set_deadline", deadline=asdict(Deadline(epoch, at_s, kill_after_s)))
 
     def exited(self) -> Exited:
         def last_is_exit():

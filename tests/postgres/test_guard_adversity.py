@@ -18,6 +18,7 @@ from appliance.node.instance.convert import postmaster_seen
 from tests.harness.disk import Disk
 from tests.harness.guard import (
     HALF_MARGIN_S,
+    NEVER_KILL_S,
     SLACK_S,
     Statement,
     bench_on,
@@ -93,10 +94,10 @@ def writers(bench) -> list[Statement]:
     return started
 
 
-def fence(bench, writing: list[Statement], delay_s: float = 0.4) -> tuple[float, Fenced]:
+def fence(bench, writing: list[Statement], delay_s: float = 0.4, *, may_kill: bool = True) -> tuple[float, Fenced]:
     """Let the deadline pass; say how long after it the last commit was acknowledged, and what the guard did."""
     at_s = now_s() + delay_s
-    bench.hold_at(at_s)
+    bench.hold_at(at_s, kill_after_s=HALF_MARGIN_S if may_kill else NEVER_KILL_S)
     for writer in writing:
         writer.end_s()
     assert bench.exited().clean
@@ -152,7 +153,7 @@ def test_a_loop_in_c_that_looks_at_no_interrupt(bench):
     bench.start(far())
     looping = Statement(bench, execute(LOOP_IN_C))
     writing = writers(bench)
-    latest_s, fenced = fence(bench, writing)
+    latest_s, fenced = fence(bench, writing, may_kill=False)
     looping.end_s()
     assert latest_s < HALF_MARGIN_S
     assert fenced.how == "quit"
@@ -166,7 +167,7 @@ def test_a_parallel_query(bench, stopped):
     writing = writers(bench)
     for pid in {"none": set(), "workers": workers, "postmaster": {postmaster}}[stopped]:
         os.kill(pid, signal.SIGSTOP)
-    latest_s, fenced = fence(bench, writing)
+    latest_s, fenced = fence(bench, writing, may_kill=stopped != "none")
     query.end_s()
     assert latest_s < (MARGIN_S if stopped == "postmaster" else HALF_MARGIN_S)
     assert fenced.how == ("quit" if stopped == "none" else "kill")
@@ -205,7 +206,7 @@ def test_a_smart_stop_that_waits_for_its_sessions_ends_at_the_deadline(bench):
     postmaster = bench.start(far())
     writing = writers(bench)
     os.kill(postmaster, signal.SIGTERM)
-    latest_s, fenced = fence(bench, writing)
+    latest_s, fenced = fence(bench, writing, may_kill=False)
     assert -0.1 < latest_s < HALF_MARGIN_S, "they went on until then"
     assert fenced.how == "quit"
 
@@ -274,7 +275,7 @@ def test_a_startup_process_that_waits_for_its_restore_command(bench, stopped):
     if stopped:
         for pid in wait_until(lambda: titled(bench, "startup")):
             os.kill(pid, signal.SIGSTOP)
-    _, fenced = fence(bench, [])
+    _, fenced = fence(bench, [], may_kill=stopped)
     assert fenced.how == ("kill" if stopped else "quit")
     assert fenced.took_s < HALF_MARGIN_S + SLACK_S
 

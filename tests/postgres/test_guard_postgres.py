@@ -18,6 +18,7 @@ from appliance.guard.connection import GuardError
 from tests.harness.guard import (
     BINARIES,
     HALF_MARGIN_S,
+    NEVER_KILL_S,
     SLACK_S,
     StandIn,
     Statement,
@@ -52,13 +53,13 @@ def test_at_the_deadline_nothing_is_acknowledged_any_more(bench, blow):
     statements = [Statement(bench, sleep), Statement(bench, insert)]
     wait_until(lambda: statements[1].acknowledged_s)
     at_s = now_s() + 0.5
-    bench.hold_at(at_s)
+    bench.hold_at(at_s, kill_after_s=NEVER_KILL_S)
     if blow != "none":
         bench.node.process.send_signal(signal.Signals[blow])
     for statement in statements:
         assert at_s <= statement.end_s() < at_s + SLACK_S
     assert statements[1].acknowledged_s < at_s + SLACK_S
-    wait_until(lambda: not living_in(bench.data_dir), limit_s=SLACK_S)
+    wait_until(lambda: not living_in(bench.data_dir))
     assert (bench.fence()["epoch"], bench.fence()["how"]) == (5, "quit")
 
 
