@@ -142,7 +142,6 @@ def _node(page: Page, present: CurrentStatus, features: FeatureCalls) -> None:
         "appliance_loop_seconds", "Duration of control loop iterations.", total=meter.rounds_s, count=meter.rounds
     )
     page.gauge("appliance_loop_longest_seconds", "Longest control loop iteration since startup.", meter.longest_s)
-    page.counter("appliance_loop_idle_total", "Always 0: the control loop cuts no iteration short.", 0)
     _storage(page, present.published)
     _stalls(page, present.published.report.stalls)
     if (health := seen.health) is not None:

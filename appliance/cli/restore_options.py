@@ -36,12 +36,12 @@ Repo = Annotated[int, typer.Option("--repo", metavar="N", min=1, max=2, help="Us
 
 
 def repository(number: int) -> dict[str, int]:
-    """Return the key for a request's body. A node of 0.2.0 refuses it."""
+    """Return the key for a request's body, unless it has its default."""
     return {} if number == 1 else {"repo": number}
 
 
 def accepted(**options: object) -> dict[str, object]:
-    """Return the options that are set. An older node refuses their keys."""
+    """Return the options that are set."""
     return {name: value for name, value in options.items() if value}
 
 

@@ -1,13 +1,12 @@
-"""Read causes from the texts of releases up to 0.4.0 and of state formats up to 4, which have no values for them.
+"""Read causes from the texts that releases up to 0.4.0 have stored, and from the refusals of Raft protocol 2.
 
-No other module may search the appliance's own wording (docs/decisions/0075). Those releases search the same phrases,
-so the phrases must still be written while such a release can be a member.
+No other module may search the appliance's own wording (docs/decisions/0075).
 """
 
 import re
 from typing import Literal
 
-from appliance.cluster.causes import CertificateFault, Failure, PrimaryStop, StopCause
+from appliance.cluster.causes import Failure, PrimaryStop, StopCause
 from appliance.cluster.records import ElectionFacts, HistoryEntry, Operation
 
 
@@ -50,53 +49,12 @@ def is_part_of(switchover: Operation, restart: Operation) -> bool:
     return switchover.reason == f"rolling restart {restart.id}"
 
 
-def upgrade_request(operation: Operation) -> tuple[str, int]:
-    """Return the action and the new major version of an upgrade that has no stored request."""
-    words = operation.marks[0].detail.split(" ")
-    action = {"preparing": "start", "waiting": "finish"}.get(words[0], "rollback")
-    return action, int(words[-1]) if action == "start" else 0
-
-
-def is_config_rollback(reason: str) -> bool:
-    """Recognize a rollback by the command line of 0.2.0, which sends the old `absent` entries again."""
-    return reason.startswith("rollback to version ")
-
-
-def is_repeat(request_id: str, message: str) -> bool:
-    """Recognize a Raft leader's answer before 0.4.0, which only gives the phase of the operation with that ID."""
-    return f" {request_id} is " in message
-
-
 def job_failure(error: str) -> Failure | None:
     if error.startswith("the source has damaged pages"):
         return Failure.DAMAGED_PAGES
     if error.startswith("the base backup needs") or "no drill fits on the disk" in error:
         return Failure.NO_SPACE
     return None
-
-
-def is_logged_damage(fault_message: str) -> bool:
-    return fault_message.startswith("PostgreSQL has found damaged data")
-
-
-def holds_clients(gate: str) -> bool:
-    return gate == "rejects client connections until all Citus groups are ready"
-
-
-def is_warning(check_detail: str) -> bool:
-    return check_detail.startswith("warning: ")
-
-
-def is_view_failure(feature: str, message: str) -> bool:
-    return "its view" in message and f"the feature {feature} " in message
-
-
-def certificate_fault(problem: str) -> CertificateFault:
-    if "set the clock" in problem:
-        return CertificateFault.CLOCK
-    if "cannot read" in problem or problem.startswith("tls.key"):
-        return CertificateFault.FILE
-    return CertificateFault.CONTENT
 
 
 def peer_refusal(text: str) -> Literal["removed", "key", "certificate", "other"]:

@@ -24,11 +24,9 @@ def store(state: ClusterState, command: SetRouterToken) -> ClusterState | str:
     return replace(state, router_tokens=kept, router_token_terms=terms)
 
 
-def command_for(
-    state: ClusterState, token: RouterToken, terms: RouterTokenTerms | None, order: Order
-) -> SetRouterToken:
-    """Leave out the terms if the state's format cannot store them."""
-    if terms is None or state.format < AddRouterToken.since_format:
+def command_for(token: RouterToken, terms: RouterTokenTerms | None, order: Order) -> SetRouterToken:
+    """A token from before format 5 has no terms."""
+    if terms is None:
         return SetRouterToken(token, order)
     return AddRouterToken(token, order, terms)
 
@@ -40,7 +38,5 @@ def has_expired(state: ClusterState, token: RouterToken, now_unix_s: float) -> b
 
 def missing(state: ClusterState, theirs: Iterable[RouterToken]) -> list[RouterToken]:
     """Return the other site's new tokens, and its revocations of tokens that are valid here."""
-    if state.format < SetRouterToken.since_format:
-        return []
     revoked = {each.id: each.revoked for each in state.router_tokens}
     return [each for each in theirs if revoked.get(each.id) is (False if each.revoked else None)]

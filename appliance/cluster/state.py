@@ -58,6 +58,9 @@ from appliance.frozen import frozen
 FORMAT = 7
 """The highest log and state format that this release supports. `ClusterState.format` is the one in use
 (docs/decisions/0013)."""
+OLDEST_FORMAT = 6
+"""The format of the last release. Earlier ones are only replayed: a cluster raises its format before it does any work
+(docs/decisions/0109)."""
 
 HISTORY_LIMIT = 200
 OPERATIONS_LIMIT = 50

@@ -96,6 +96,7 @@ from appliance.node.startup import (
     give_privileges_up,
     make_directories,
     open_notes,
+    outdated_members_problem,
     starting,
 )
 from appliance.node.subscribers import Subscribers
@@ -473,8 +474,9 @@ class _Node:
         return bool(self._signals.stop or self._fatal_failure() or self._router.failure)
 
     def _fatal_failure(self) -> str:
-        """Return why a thread that the node cannot run without has stopped, or an empty string."""
-        return self._certificates.failure or self._api.failure or self._raft_events.failure
+        """Return why the node cannot go on, such as the end of a thread that it needs, or an empty string."""
+        failure = self._certificates.failure or self._api.failure or self._raft_events.failure
+        return failure or outdated_members_problem(self._gateway.published())
 
     def _end(self) -> int:
         """Leave the cluster in the way that the reason for the stop calls for. Only SIGINT stops PostgreSQL."""

@@ -298,7 +298,7 @@ def main() -> None:
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
     if os.getppid() != int(parent):
         return
-    for test in places or ("data", "wal", "door"):  # a node process of 0.2.0 knows only these
+    for test in places:
         place, _, path = test.partition("=")
         target = watch_space if place == SPACE else watch
         threading.Thread(target=target, args=(place, data_dir, path or address)).start()

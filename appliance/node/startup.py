@@ -9,9 +9,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from appliance.cluster import oldest_format
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.config.pg_parameters import refused_locally
+from appliance.ha.model.reports import FRESH_S
 from appliance.input import InputError, read_secret
 from appliance.node.instance.manager import state_directories
 from appliance.node.instance.witness import NO_PROGRAMS, witness_problem
@@ -23,6 +25,7 @@ from appliance.postgres.datadir.directory import postmaster_pid
 from appliance.postgres.datadir.incarnation import lay_incarnation_aside, read_incarnation
 from appliance.postgres.util.binaries import Binaries, find_for
 from appliance.postgres.util.files import write_atomically
+from appliance.status.snapshot import NodeSnapshot
 
 
 class StartError(Exception):
@@ -37,6 +40,14 @@ def starting(config: NodeConfig) -> Iterator[None]:
     except OSError as error:
         where = error.filename or f"state_dir {config.state_dir}"
         raise StartError(f"cannot start: {where}: {error.strerror or error}") from error
+
+
+def outdated_members_problem(snapshot: NodeSnapshot) -> str:
+    """Return why this node cannot run beside the members that are running, or an empty string."""
+    supported = {name: seen.report.format for name, seen in snapshot.reports.items() if seen.age_s <= FRESH_S}
+    if outdated := oldest_format.outdated_members(snapshot.state, supported):
+        return f"cannot run beside a release before 0.6.0 on {', '.join(outdated)}; {oldest_format.UPGRADE_PATH}"
+    return ""
 
 
 def make_directories(config: NodeConfig) -> None:

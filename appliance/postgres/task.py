@@ -8,7 +8,7 @@ from typing import NoReturn, TypeVar, assert_never
 
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.jobs.runner import SPEC_FILE, TOLD_FILE
-from appliance.postgres.jobs.specs import Clone, Discard, Initialise, Recover, Rewind, Spec, decode
+from appliance.postgres.jobs.specs import Clone, Discard, Initialise, Rewind, Spec, decode
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable, RewindError
 
 S = TypeVar("S")
@@ -59,10 +59,6 @@ def _perform(spec: Spec, progress: Progress) -> None:
             from appliance.postgres.jobs.rewind import rewind
 
             rewind(spec, progress)
-        case Recover():
-            from appliance.postgres.jobs.crash_recovery import recover
-
-            recover(spec, progress)
         case Discard():
             from appliance.postgres.datadir.swap import discard_lost, discard_replaced
 

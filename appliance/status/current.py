@@ -154,8 +154,6 @@ class CurrentStatus:
         if (seen := self.report(name)) is None:
             return math.inf
         stale_s = None if seen.report.lag is None else seen.report.lag.stale_s
-        if seen.report.config_version is None:  # releases before 0.4.0 report no lag
-            stale_s = seen.report.unstreamed_s
         return math.inf if stale_s is None else stale_s + seen.age_s
 
     def flushed_lsn(self, report: Report) -> int:

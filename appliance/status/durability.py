@@ -9,7 +9,7 @@ _EXCEPTIONS_SHOWN = 3
 
 
 def reported(present: CurrentStatus) -> Durability | None:
-    """Return what the primary has verified; None if it is offline, has not verified anything yet, or runs 0.1.0."""
+    """Return what the primary has verified; None if it is offline or has not verified anything yet."""
     seen = present.heard().get(present.state.primary or "")
     return None if seen is None else seen.report.durability
 

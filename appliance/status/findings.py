@@ -245,8 +245,7 @@ def _no_sync_standby(present: CurrentStatus, name: str) -> Iterator[Finding]:
 
 def _durability(present: CurrentStatus, name: str) -> Iterator[Finding]:
     seen, found = present.heard().get(name), durability.reported(present)
-    # No verification arrives if the primary or the Raft leader runs 0.1.0. The summary line shows that.
-    if seen is None or (found is None and present.state.format < 2) or not present.state.sync_now.wanted.k:
+    if seen is None or not present.state.sync_now.wanted.k:
         return
     if found is not None and found.problem:
         hint = f"find the setting in pg_settings on {name} and remove it; the appliance could not override it"
@@ -293,7 +292,7 @@ def _gated(present: CurrentStatus, name: str, report: Report) -> Finding:
         hint = "this takes a minute at most; `appliance switchover --dry-run` shows what the standbys lack"
     if present.state.access.unchecked_epoch:
         hint = "this is usually brief; otherwise the finding `roles.unchecked` names the role"
-    if report.holds_clients or old_texts.holds_clients(report.gate):
+    if report.holds_clients:
         hint = "see `appliance operations list` and `appliance citus status`"
     return Finding("primary.gated", "critical", name, f"{name} {report.gate}", hint)
 
@@ -503,7 +502,7 @@ def _certificates(present: CurrentStatus) -> Iterator[Finding]:
         found = seen.report.certificate if seen is not None else None
         if found is None or not found.problem:
             continue
-        hint = _certificate_remedy(name, found.fault or old_texts.certificate_fault(found.problem))
+        hint = _certificate_remedy(name, found.fault)
         if found.usable:
             message = f"the certificate of {name} must be fixed or renewed: {found.problem}"
             yield Finding("certificate.due", "degraded", name, message, hint)
@@ -581,7 +580,7 @@ def _latent_faults(present: CurrentStatus) -> Iterator[Finding]:
             yield Finding("routing.failed", "degraded", name, f"{name} {seen.report.routing_problem}", hint)
 
 
-def _certificate_remedy(name: str, fault: CertificateFault) -> str:
+def _certificate_remedy(name: str, fault: CertificateFault | None) -> str:
     if fault is CertificateFault.CLOCK:
         return f"set the clock on {name}"
     if fault is CertificateFault.FILE:

@@ -19,7 +19,7 @@ def kept_here(present: CurrentStatus) -> Kept:
 
 
 def kept_by_peer(present: CurrentStatus) -> Kept | None:
-    """Return the other site's current answer; None if there is none, or its release is older than 0.5.0."""
+    """Return the other site's current answer; None if there is none."""
     linked = present.published.seen.linked
     peer = linked.site.peer if present.fresh and is_up(present.state, linked) else None
     return None if peer is None else peer.kept

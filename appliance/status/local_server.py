@@ -30,7 +30,7 @@ class ServerLogLines:
     notes: tuple[str, ...] = ()
     """what is missing, and why"""
     silent: tuple[str, ...] = ()
-    """the members that did not respond, or run 0.5.0 or older"""
+    """the members that did not respond"""
 
 
 @frozen
@@ -59,4 +59,4 @@ class Overrides:
     at_login: tuple[str, ...] = ()
     """the parameters that existing sessions keep"""
     silent: tuple[str, ...] = ()
-    """the members that could not check, or run 0.5.0 or older"""
+    """the members that could not check"""

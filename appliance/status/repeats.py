@@ -2,34 +2,29 @@
 
 from collections import deque
 
-from appliance.cluster import old_texts
 from appliance.cluster.receipts import RECEIPTS_KEPT
 from appliance.cluster.records import Receipt
 from appliance.cluster.state import ClusterState
-from appliance.ha.admission.idempotency import OPERATIONS, digest_of, may_have_started
+from appliance.ha.admission.idempotency import OPERATIONS, digest_of
 from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 
 REPEATED, MISMATCH = "operation.known", "idempotency.mismatch"
 
 
 class Repeats:
-    """Also remembers receipts, as the log has none before format 4, or for a request that it does not record."""
+    """Also remembers receipts, as the log has none for a request that it does not record."""
 
     def __init__(self) -> None:
         self._accepted = deque[Receipt](maxlen=RECEIPTS_KEPT)
 
     def answer(self, state: ClusterState, request: OperatorRequest) -> OperatorAnswer | None:
         """Return None for a new ID."""
-        wish, receipts = request.wish, (*state.receipts, *self._accepted)
-        receipt = next((each for each in receipts if each.id == request.id), None)
+        receipt = next((each for each in (*state.receipts, *self._accepted) if each.id == request.id), None)
         operation = next((each for each in state.operations if each.id == request.id), None)
-        if receipt is not None and (request.digest or receipt == _receipt(request)):
-            kind, same = receipt.kind, receipt == _receipt(request)
-        elif operation is not None:
-            kind, same = operation.kind, operation.reason == request.reason and may_have_started(wish, operation, state)
-        else:
-            return None
-        if not same:
+        if receipt is None:  # an operation without a receipt was not started by a request
+            return None if operation is None else mismatch(request, operation.kind)
+        kind = receipt.kind
+        if receipt != _receipt(request):
             return mismatch(request, kind)
         if operation is None and kind in OPERATIONS and receipt in state.receipts:
             message = f"{kind} {request.id} has ended, and its result is no longer kept; see `appliance events`"
@@ -38,7 +33,7 @@ class Repeats:
 
     def conclude(self, state: ClusterState, request: OperatorRequest, answer: OperatorAnswer) -> OperatorAnswer:
         """Correct the answer if a concurrent request with the same ID came first."""
-        if answer.code != MISMATCH and (answer.outcome == "refused" or is_repeat(answer)):
+        if answer.code != MISMATCH and (answer.outcome == "refused" or answer.code == REPEATED):
             return self.answer(state, request) or answer
         if answer.outcome == "accepted" and not request.dry_run:
             self._accepted.append(_receipt(request))
@@ -47,10 +42,6 @@ class Repeats:
 
 def _receipt(request: OperatorRequest) -> Receipt:
     return Receipt(request.id, request.wish.kind, request.digest or digest_of(request.wish, request.reason))
-
-
-def is_repeat(answer: OperatorAnswer) -> bool:
-    return answer.code == REPEATED or (answer.outcome == "accepted" and old_texts.is_repeat(answer.id, answer.message))
 
 
 def mismatch(request: OperatorRequest, kind: str) -> OperatorAnswer:

@@ -186,7 +186,7 @@ class OperatorRequest:
     right: Right = Right.ADMIN
     """the requester's scope"""
     digest: str = ""
-    """of the request as the client gave it; empty from a node's own rules, and from releases before 0.4.0"""
+    """of the request as the client gave it; empty from a node's own rules"""
 
 
 @frozen

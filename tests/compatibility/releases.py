@@ -10,8 +10,6 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-import pytest
-
 from appliance import __version__
 from tests.harness.installation import Installation
 from tests.harness.sweeper import REPOSITORY
@@ -36,8 +34,6 @@ RELEASES = (
     Release("0.6.0", "736a48ec1d561faeef297f2fe1fb462d1a25269a", state_format=6),
 )
 PREVIOUS = next(release for release in reversed(RELEASES) if release.version != __version__)
-PARAMETERS = tuple(pytest.param(each, marks=() if each is PREVIOUS else pytest.mark.slow) for each in RELEASES)
-"""The gate starts clusters of the previous release, and `./dev test compatibility` those of every release."""
 
 
 class NoHistoryError(Exception):

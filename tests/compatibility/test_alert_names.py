@@ -6,7 +6,7 @@ import tarfile
 import pytest
 import yaml
 
-from tests.compatibility.releases import RELEASES, NoHistoryError, source_archive
+from tests.compatibility.releases import PREVIOUS, NoHistoryError, source_archive
 from tests.harness.sweeper import REPOSITORY
 
 RULES = "docs/monitoring/alerts.yml"
@@ -17,10 +17,9 @@ def alerts_in(text):
     return {(rule["alert"], rule["labels"]["severity"]) for rule in rules}
 
 
-@pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.version)
-def test_every_alert_of_a_release_keeps_its_name_and_severity(release):
+def test_every_alert_of_the_last_release_keeps_its_name_and_severity():
     try:
-        archive = source_archive(release)
+        archive = source_archive(PREVIOUS)
     except NoHistoryError as error:
         pytest.skip(str(error))
     with tarfile.open(fileobj=io.BytesIO(archive)) as files:

@@ -3,14 +3,12 @@
 import inspect
 import shutil
 import signal
-import subprocess
 from importlib import import_module
 
 import psutil
 import pytest
 
-from appliance.postgres.jobs.specs import Recover, decode
-from tests.compatibility.releases import PARAMETERS, RELEASES, NoHistoryError, install, source_archive
+from tests.compatibility.releases import PREVIOUS, NoHistoryError, install
 from tests.harness.cluster import HEAL_LIMIT_S, Cluster
 from tests.harness.installation import THIS, Installation
 from tests.harness.operating import do
@@ -18,18 +16,12 @@ from tests.harness.processes import send
 
 pytestmark = pytest.mark.timeout(300)
 PACKAGES = ("appliance", "raft")
-SPECS = """
-from pathlib import Path
-from appliance.postgres import specs
-from appliance.postgres.binaries import Binaries
-print(specs.encode(specs.Recover(Binaries(Path("/bin"), "15.1", 15), Path("/data"))))
-"""
 
 
-@pytest.fixture(params=PARAMETERS, ids=lambda release: release.version)
-def installed(request):
+@pytest.fixture
+def installed():
     try:
-        return install(request.param)
+        return install(PREVIOUS)
     except NoHistoryError as error:
         pytest.skip(str(error))
 
@@ -72,15 +64,6 @@ def test_the_programs_that_an_old_node_process_starts_still_exist():
     for module in ("node.probe", "node.routing.vip_helper", *jobs):
         assert '__name__ == "__main__"' in inspect.getsource(import_module(f"appliance.{module}")), module
     assert callable(import_module("appliance.guard.server").main)
-
-
-def test_a_job_that_only_an_old_release_starts_is_still_understood(tmp_path):
-    try:
-        subprocess.run(["tar", "-x", "-C", tmp_path, *PACKAGES], input=source_archive(RELEASES[0]), check=True)
-    except NoHistoryError as error:
-        pytest.skip(str(error))
-    written = subprocess.run([THIS.python, "-E", "-c", SPECS], cwd=tmp_path, check=True, capture_output=True, text=True)
-    assert isinstance(decode(written.stdout), Recover)
 
 
 def put_packages(origin, destination):

@@ -33,9 +33,11 @@ def test_this_version_ends_the_upgrade(action, major):
         expected = primary.sql(STATE)
         for node in cluster:
             node.end(signal.SIGKILL)
+        for node in cluster:
             node.installation = UNDER_TEST
             node.start()
-            cluster.wait_until(node.view, LIMIT_S, "the node has started")
+        cluster.wait_until(lambda: any(node.writable() for node in cluster), LIMIT_S, "a primary serves")
+        primary = cluster.primary()
         if action == "--finish":
             primary.sql("CREATE INDEX ON amounts (n)")
             assert "CREATE INDEX" in await_finding(cluster, primary, "upgrade.not_current")["message"]

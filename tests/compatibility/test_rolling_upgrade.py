@@ -1,4 +1,4 @@
-"""A cluster of an earlier release upgrades host by host, and loses nothing while its versions are mixed."""
+"""A cluster of the last release upgrades host by host, and loses nothing while its versions are mixed."""
 
 import signal
 from contextlib import contextmanager
@@ -47,10 +47,7 @@ def test_a_rolling_upgrade_under_a_writer_with_failovers_between_the_versions(ol
             second.name: __version__,
         }
 
-        assert ("@" in primary.sql("SHOW synchronous_standby_names")[0][0]) is (old.release.state_format >= 2)
         upgrade(cluster, primary)
-        bound = "SELECT count(*) FROM pg_stat_replication WHERE sync_priority > 0 AND application_name LIKE 'n_@%'"
-        cluster.wait_until(lambda: cluster.primary().order(bound) == [(2,)], 30, "the names carry the incarnation")
         ledger.wait_for_writes(30)
         audit = ledger.audit(cluster.wait_whole())
     audit.expect_no_loss()
@@ -63,7 +60,7 @@ def test_a_rolling_upgrade_under_a_writer_with_failovers_between_the_versions(ol
 
 
 def make_choices(node):
-    """Set what `upgrade check` asks for, as far as the old release knows the keys."""
+    """Set what `upgrade check` asks for."""
     for choice in ("synchronous_mode_strict=false", "commit_wait=auto", "api_certificates=members"):
         node.command("config", "set", choice, "--yes")
 

@@ -1,10 +1,8 @@
-"""Routers of earlier releases serve an upgraded cluster, and their successor takes over their PgBouncers."""
+"""A router of the last release serves a cluster in each step of its upgrade."""
 
 import shutil
-import signal
 import subprocess
 
-import psycopg
 import pytest
 
 from appliance.postgres.config.modules import SESSIONS_REVISION, VARIABLE
@@ -12,9 +10,8 @@ from tests.compatibility.releases import RELEASES, NoHistoryError, install
 from tests.compatibility.test_rolling_upgrade import upgrade
 from tests.harness import commit_wait
 from tests.harness.cluster import Cluster
-from tests.harness.node import UNDER_TEST
 from tests.harness.operating import do
-from tests.harness.outcomes import PIN, Outcomes
+from tests.harness.outcomes import Outcomes
 from tests.harness.protections import TENANTS, tenants_outcome
 from tests.harness.router import Router, current_pgbouncer
 
@@ -24,54 +21,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]
 def listed(cluster):
     (found,) = cluster.primary().get("routers")["routers"]
     return found
-
-
-def test_an_old_router_keeps_working_and_is_protected_after_its_restart():
-    try:
-        old = install(next(release for release in RELEASES if release.version == "0.4.0"))
-    except NoHistoryError as error:
-        pytest.skip(str(error))
-    with Cluster() as cluster, Router(cluster.up(), pgbouncer=current_pgbouncer(), installation=old) as router:
-        with router.clients() as writers, router.clients("reads") as readers:
-            do(cluster.wait_whole(), "switchover")
-            cluster.wait_until(lambda: listed(cluster)["state"] == "routing", 10, "the router reports its new route")
-            assert listed(cluster)["version"] == "0.4.0"
-            assert "older than 0.5.0" in listed(cluster)["unprotected"]
-        writers.expect_no_error()
-        readers.expect_no_error()
-        writers.expect_no_loss(cluster.primary())
-        router.end(signal.SIGKILL)
-        router.installation = UNDER_TEST
-        router.start()
-        cluster.wait_until(lambda: not listed(cluster)["unprotected"], 30, "its clients are protected")
-        cluster.primary().sql(TENANTS)
-        assert (tenants_outcome(router.dsn()), router.setting("pool_mode")) == ("own rows", "transaction")
-        psycopg.connect(router.dsn(), options="-c extra_float_digits=3").close()
-
-
-def test_the_sessions_and_pinned_clients_of_a_router_of_0_5_0_are_drained():
-    try:
-        old = install(next(release for release in RELEASES if release.version == "0.5.0"))
-    except NoHistoryError as error:
-        pytest.skip(str(error))
-    with (
-        Cluster(settings={"pooled_sessions": "pin", "drain_timeout": "20s"}) as cluster,
-        Router(cluster.up(), pgbouncer=current_pgbouncer(), installation=old) as router,
-        router.connect() as idle,
-    ):
-        idle.execute(PIN)
-        primary = cluster.wait_whole()
-        with (
-            Outcomes(router.dsn("sessions"), longest_s=2.0) as sessions,
-            Outcomes(router.dsn(), PIN) as pinned,
-            Outcomes(router.dsn()) as pooled,
-        ):
-            do(primary, "switchover")
-        for clients in (sessions, pinned, pooled):
-            clients.expect_safe_retries(cluster.primary())
-        assert pooled.closed == []
-        (drained,) = primary.logged("sessions.drained")
-        assert drained["problem"] == ""
 
 
 def test_tenants_stay_apart_in_each_step_of_an_upgrade_from_0_6_0():

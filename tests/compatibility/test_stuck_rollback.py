@@ -38,6 +38,7 @@ def test_a_cluster_that_is_stuck_in_a_rollback_recovers():
         for node in cluster:
             if node.running:
                 node.end(signal.SIGTERM)
+        for node in cluster:
             node.installation = UNDER_TEST
             node.start()
         cluster.wait_until(lambda: cluster.primary().health("/primary") == 200, LIMIT_S, "a primary serves")

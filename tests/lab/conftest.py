@@ -24,7 +24,7 @@ ORDER = (
     *("test_adopt", "test_major_upgrade", "test_sites", "test_instances", "test_release_upgrade"),
     *("test_features_upgrade", "test_second_repository", "test_slow_shutdown", "test_routers", "test_restore"),
     "test_staging",
-    *("test_router_upgrade", "test_defaults", "test_last_release", "test_production"),
+    *("test_defaults", "test_last_release", "test_production"),
 )
 
 

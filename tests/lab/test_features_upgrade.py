@@ -1,4 +1,4 @@
-"""Two sites that the playbooks of a release built are upgraded under load, with backups and a logical slot in use.
+"""Two sites of the last release are upgraded under load, with backups and a logical slot in use.
 
 The tests run in order, and each continues with the hosts of the previous one.
 """
@@ -10,28 +10,16 @@ from contextlib import contextmanager
 import pytest
 
 from appliance import __version__
-from tests.compatibility.releases import RELEASES, source_archive
+from tests.compatibility.releases import PREVIOUS, source_archive
 from tests.lab.clients import dsn, pooled, writing
-from tests.lab.conftest import empty_hosts
 from tests.lab.host import SHARED, wait_until
 from tests.lab.protections import keep_old_behavior
 from tests.lab.test_major_upgrade import starts
 from tests.lab.test_release_upgrade import versions
 
-pytestmark = [pytest.mark.long, pytest.mark.ordered, pytest.mark.sampled(1, by="release")]
-EARLIER = [release for release in RELEASES[1:] if release.version != __version__]
+pytestmark = [pytest.mark.long, pytest.mark.ordered]
 CHANGES = "SELECT data FROM pg_logical_slot_get_changes('changes', NULL, NULL)"
 CONSUMER = "pg_recvlogical -h /var/lib/appliance/run -U postgres -d app -S changes --start -F 1 -s 1 -f /root/changes"
-
-
-@pytest.fixture(scope="module", params=EARLIER, ids=lambda release: release.version)
-def release(request):
-    return request.param
-
-
-@pytest.fixture(scope="module")
-def own_lab(release):
-    yield from empty_hosts()
 
 
 @contextmanager
@@ -51,9 +39,9 @@ def wait_for_copies(host):
     wait_until(is_ready, 240, f"every copy of the slot in the site of {host.name} is ready")
 
 
-def test_the_old_playbooks_build_both_sites(own_lab, release, tmp_path):
+def test_the_old_playbooks_build_both_sites(own_lab, tmp_path):
     lab = own_lab
-    subprocess.run(["tar", "-x", "-C", tmp_path], input=source_archive(release), check=True)
+    subprocess.run(["tar", "-x", "-C", tmp_path], input=source_archive(PREVIOUS), check=True)
     lab.variables = {
         "appliance_pgbouncer": True,
         "appliance_postgres_memory_mb": 512,
@@ -75,7 +63,7 @@ def test_the_old_playbooks_build_both_sites(own_lab, release, tmp_path):
         lab.play("site", checkout=tmp_path)
     with writing(lab, pooled(lab)):
         wait_for_copies(primary)
-    assert {member["version"] for host in lab.hosts.values() for member in host.view()["members"]} == {release.version}
+    assert {member["version"] for host in lab.hosts.values() for member in host.view()["members"]} == {PREVIOUS.version}
 
 
 def test_the_upgrade_fails_no_write_and_the_slot_continues_in_the_other_site(own_lab):

@@ -1,4 +1,4 @@
-"""Hosts that the playbooks of 0.1.0 built are upgraded under load, and then get the newer features one by one.
+"""Hosts that the playbooks of the last release built are upgraded under load, and then get features one by one.
 
 The tests run in order, and each continues with the hosts of the previous one.
 """
@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from appliance import __version__
-from tests.compatibility.releases import RELEASES, source_archive
+from tests.compatibility.releases import PREVIOUS, source_archive
 from tests.harness.arp import VIP
 from tests.harness.sweeper import REPOSITORY
 from tests.lab.clients import dsn, pooled, reached, writing
@@ -27,7 +27,7 @@ def versions(lab):
 
 
 def test_the_old_playbooks_build_the_old_release(own_lab, tmp_path):
-    lab, release = own_lab, RELEASES[0]
+    lab, release = own_lab, PREVIOUS
     subprocess.run(["tar", "-x", "-C", tmp_path], input=source_archive(release), check=True)
     lab.variables = {
         "appliance_vip": VIP,
@@ -48,7 +48,7 @@ def test_the_upgrade_fails_no_direct_write_and_restarts_no_server(own_lab):
     with writing(lab, [dsn(lab, "--via", "vip")]):
         lab.play("upgrade_appliance")
         assert versions(lab) == {__version__}
-        wait_until(lambda: lab.healthy().view()["format"] > RELEASES[0].state_format, 60, "the new state format")
+        wait_until(lambda: lab.healthy().view()["format"] > PREVIOUS.state_format, 60, "the new state format")
     assert starts(lab) == before
     lab.variables["appliance_config"]["pooled_sessions"] = "off"
     lab.hosts["n1"].run("appliance config set pooled_sessions=off --yes; appliance restart --pending --rolling --yes")

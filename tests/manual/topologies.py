@@ -49,7 +49,7 @@ standby cluster without a link keeps none.
 
 def outcome(request, topology):
     """Return the failed check or None, and whether the request covers other clusters."""
-    present = replace(topology(), format=4)
+    present = topology()
     if present.standby is None or present.site is not None:  # a standby cluster has neither backups nor slots
         document = {**present.config.document, "backup": {"enabled": True}}
         present = replace(

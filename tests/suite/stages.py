@@ -234,7 +234,7 @@ AREAS = {
         *("unit/cluster/test_access.py", "unit/ha/test_config_scope.py", "unit/node/tls", "unit/node/audit"),
         *("unit/api/http", "unit/api/test_scopes.py", "unit/features/withdrawals", "nodes/access", _SERVICES),
         *("postgres/instance/test_withdrawals.py", "postgres/instance/test_tuning_parameters.py"),
-        *("postgres/instance/test_server_certificates.py", "compatibility/test_needed_access.py"),
+        *("postgres/instance/test_server_certificates.py",),
     ),
     "activity": (
         *("unit/features/activity", "postgres/instance/test_activity.py", "nodes/activity", "ui/test_activity.py"),

@@ -2,13 +2,10 @@
 
 import json
 import os
-import time
 
 HOME = "/opt/pg-appliance"
 PROGRAM = f"{HOME}/current/bin/appliance"
 CONFIG = "/etc/appliance/node.yml"
-BACKUP_FORMAT = 2
-SECOND_REPOSITORY_FORMAT = 3
 OPTIONS = {"node_file": {"type": "path", "default": CONFIG}}
 """Every module that calls `run` has these options."""
 
@@ -36,13 +33,3 @@ def running_major(view):
     """Return the PostgreSQL major version of the primary or the standby leader, or 0 if it is unknown."""
     leaders = (member for member in view.get("members", ()) if member["role"] in {"primary", "standby_leader"})
     return (next(leaders, {}).get("server_version") or 0) // 10000
-
-
-def wait_for_backup_format(module, needed=BACKUP_FORMAT, limit_s=30):
-    """Wait until the cluster uses the needed state format, which it does once every member has reported its version.
-
-    After the limit, the change itself fails with the cluster's explanation.
-    """
-    until_s = time.monotonic() + limit_s
-    while (run(module, "status")[1] or {}).get("format", 0) < needed and time.monotonic() < until_s:
-        time.sleep(0.5)

@@ -59,7 +59,6 @@ def ready(view, *, second=False):
 
 def enable(module):
     owners.refuse_undoing(module, {"backup": {"enabled": True}})
-    cli.wait_for_backup_format(module)
     cli.change(module, "config", "set", "backup.enabled=true", "--reason=ansible")
 
 
@@ -69,7 +68,6 @@ def enable_second(module, view):
         return False
     owners.refuse_undoing(module, {"backup": {"second": True}})
     if not module.check_mode:
-        cli.wait_for_backup_format(module, cli.SECOND_REPOSITORY_FORMAT)
         cli.change(module, "config", "set", "backup.second=true", "--reason=ansible")
     return True
 

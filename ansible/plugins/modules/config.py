@@ -83,10 +83,6 @@ def main():
     found = list(differences(held["document"], settings))
     if found:
         owners.refuse_undoing(module, settings)
-        if any(key.startswith(("backup.second", "backup.verify")) for key, _, _ in found):
-            cli.wait_for_backup_format(module, cli.SECOND_REPOSITORY_FORMAT)
-        elif settings.keys() & {"backup", "site_failover", "roles", "databases"}:
-            cli.wait_for_backup_format(module)
         if absent_keys(settings):
             refuse_stale_drops(module, settings)
         held = cli.change(module, "config", "apply", "-", "--reason", REASON, data=json.dumps(settings))

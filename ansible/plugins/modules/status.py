@@ -109,7 +109,7 @@ def _missing_for_service(module, view):
         if own.get("faults"):
             module.fail_json(msg=f"{view['node']} is unfit: {'; '.join(own['faults'])}; run `appliance doctor`")
         if not own.get("fit"):
-            yield f"{view['node']} has not finished its fitness checks, which need version 0.3.0"
+            yield f"{view['node']} has not finished its fitness checks"
     if (wanted := module.params["synchronous"]) and len(view["sync"]["members"]) < wanted:
         yield f"fewer than {wanted} standbys are synchronous"
 

@@ -18,7 +18,7 @@ from appliance.ha.leader.operations import spec_of
 from appliance.ha.model.requests import Configure, Remove, extra_wait_s
 from appliance.status.cluster import ClusterView, cluster_view
 from appliance.status.features import FeatureCalls
-from appliance.status.repeats import Repeats, is_repeat
+from appliance.status.repeats import REPEATED, Repeats
 from appliance.status.snapshot import Gateway, InviteRequest, Logs, NodeSnapshot, OperatorAnswer, OperatorRequest
 
 KEY_PATTERN = r"^[A-Za-z0-9._:-]{1,128}$"
@@ -67,12 +67,13 @@ class Dispatcher:
         if isinstance(request, InviteRequest):
             return await self._forward(request)
         state = self.gateway.published().state
-        if (unmet := spec_of(request.wish.kind).unmet(request.wish, request.right, state.format)) is not None:
+        if (unmet := spec_of(request.wish.kind).unmet(request.wish, request.right)) is not None:
             return OperatorAnswer("refused", request.id, unmet.code, unmet.detail)
         known = self._repeats.answer(state, request)
         if known is not None and not (known.outcome == "accepted" and isinstance(request.wish, Remove)):
             return known  # only the Raft leader waits for the end of a removal
-        if is_repeat(answer := await self._forward_with_secrets(request)):
+        answer = await self._forward_with_secrets(request)
+        if answer.code == REPEATED:
             await self.caught_up()
         return self._repeats.conclude(self.gateway.published().state, request, answer)
 

@@ -16,7 +16,6 @@ from appliance.cli.client.http import Answer, NoAnswerError, call
 from appliance.cli.client.target import Endpoint, find_target
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.progress import waiting
-from appliance.cluster import old_texts
 from appliance.frozen import frozen, replace
 
 READ_LIMIT_S = 4.0
@@ -290,15 +289,11 @@ def view_failure(view: Document, *features: str) -> str:
     for name, error in view.get("failed_views", {}).items():
         if name in features:
             return f"{view['node']}: the feature {name} fails: {error}"
-    for problem in view["problems"]:  # a node before 0.5.0
-        failed = problem["code"] == "feature.failed"
-        if failed and any(old_texts.is_view_failure(name, problem["message"]) for name in features):
-            return str(problem["message"])
     return ""
 
 
 def leader_of(view: Document) -> str | None:
-    """Return the primary or the standby leader. A node of 0.1.0 does not send `standby`."""
+    """Return the primary or the standby leader."""
     leader: str | None = view["primary"] or (view.get("standby") or {}).get("leader")
     return leader
 

@@ -27,7 +27,7 @@ def create(
         ),
     ],
     right: Annotated[
-        str, typer.Option("--scope", "--right", metavar="SCOPE", help="Grant this scope: read, operate or admin.")
+        str, typer.Option("--scope", metavar="SCOPE", help="Grant this scope: read, operate or admin.")
     ] = "read",
     valid_for: Annotated[
         str,

@@ -35,8 +35,6 @@ from appliance.cli.handlers.operation import expect_bootstrap
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
 from appliance.cli.term.progress import Bar, waiting
-from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
-from appliance.cluster.links.values import SINCE_FORMAT as LINKS_SINCE_FORMAT
 from appliance.frozen import frozen
 from appliance.words import counted, escaped
 
@@ -218,9 +216,6 @@ class _Start:
         self.source = layout.nodes if nodes == layout.other_site else ()
         self.coordinator = layout.nodes if nodes in layout.workers else ()
         self.label = nodes[0].cluster if len(layout.clusters) > 1 else ""
-        self.format = (
-            BACKUPS_SINCE_FORMAT if layout.repository.exists() else LINKS_SINCE_FORMAT if layout.workers else 0
-        )
         self.bootstrapped = False
         self.missing = "the nodes do not answer yet"
         self._shown = ""
@@ -251,9 +246,6 @@ class _Start:
         return not self.missing
 
     def _bootstrap(self) -> None:
-        if self.format and self.first.cluster()["format"] < self.format:
-            # The sections `backup` and `citus` are accepted only after that. The caller retries.
-            raise CommandError(Code.REFUSED, "bootstrap: not all nodes have reported yet")
         body = {}
         if self.source:
             self._link()

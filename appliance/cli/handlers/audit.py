@@ -23,7 +23,7 @@ def audit(since_s: float | None, limit: int, kind: str, output: Format) -> int:
         query["after"] = start.isoformat(timespec="milliseconds").replace("+00:00", "Z")
     found = connect().read(f"/api/v1/audit?{urlencode(query)}")
     for member in found["silent"]:
-        say(sys.stderr, f"appliance: {member} is unreachable or older than 0.5.0; its records are not included")
+        say(sys.stderr, f"appliance: {member} is unreachable; its records are not included")
     header = ["WHEN", "MEMBER", "BY", "ACTION", "OUTCOME", "DETAILS"]
     emit(found["records"], Table(header, [_row(record) for record in found["records"]]), output)
     return Code.DONE

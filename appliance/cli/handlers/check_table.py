@@ -59,7 +59,7 @@ def _row(check: dict[str, Any]) -> list[str]:
     subject = check["candidate"] or "cluster"
     if not check["ok"]:
         return ["✗", subject, check["code"], check["detail"]]
-    if check.get("warning"):  # older nodes do not send the field
+    if check.get("warning"):
         return ["!", subject, check["code"], check["detail"]]
     return ["✓", subject, "passed", check["detail"]]
 

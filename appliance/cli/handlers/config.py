@@ -164,7 +164,7 @@ def _change(what: str, steps: Sequence[tuple[Mapping[str, object], bool]], reaso
 
 def _converted(present: Mapping[str, object], given: Mapping[str, object], *, whole: bool) -> Mapping[str, object]:
     """Convert here as well as on the Raft leader, so that the notes and the true differences are shown first."""
-    if given.get("synchronous_mode") in ("on", "off"):  # a boolean, as Patroni's tools and 0.1.0 show it
+    if given.get("synchronous_mode") in ("on", "off"):  # a boolean, as Patroni's tools show it
         given = {**given, "synchronous_mode": given["synchronous_mode"] == "on"}
     converted = config_input.changed(present, given, whole=whole)
     say(sys.stderr, *(f"note: {line}" for line in converted.notes))

@@ -82,7 +82,7 @@ def with_acceptances(found: Sequence[Found], view: Found) -> list[Found]:
 
 
 def reported_findings(view: Found) -> Iterator[Found]:
-    for problem in (*view["problems"], *view.get("notices", ())):  # a node of 0.1.0 sends no notices
+    for problem in (*view["problems"], *view["notices"]):
         detail, remedy = problem["message"], problem["hint"]
         yield _finding(problem["member"], problem["code"], problem["severity"], detail, remedy)
 

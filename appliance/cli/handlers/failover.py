@@ -51,9 +51,7 @@ def failover_with_loss(to: str, reason: str, stated: Stated, manner: RunOptions,
     """
     if not manner.dry_run:
         _expect_name(stated.cluster, manner)
-    body: dict[str, Any] = {"to": to, "reason": reason, "allow_data_loss": True}
-    if skip_archive:  # an older node refuses an unknown field
-        body["skip_archive"] = True
+    body: dict[str, Any] = {"to": to, "reason": reason, "allow_data_loss": True, "skip_archive": skip_archive}
     client = connect()
     shown = client.change(_PATH, body, dry_run=True)
     if manner.dry_run:
@@ -114,7 +112,7 @@ def prospect_lines(prospect: Document) -> Iterator[str]:
     yield from _table(prospect).lines()
     yield ""
     yield _given_up(prospect)
-    for warning in prospect.get("warnings", ()):  # a node of 0.2.0 does not send the field
+    for warning in prospect["warnings"]:
         yield f"Warning: {warning}."
     if prospect["may_write"]:
         yield ""
@@ -134,7 +132,7 @@ def _known(prospect: Document) -> str:
 
 def _given_up(prospect: Document) -> str:
     target, much = prospect["target"], prospect["lost_bytes"]
-    archive_end = prospect.get("archive_end")  # a node before 0.5.0 does not send the field
+    archive_end = prospect["archive_end"]
     if not prospect["objection"] and much == 0 and archive_end is None:
         return f"{target} passes all checks and can be promoted without data loss."
     within = "No check blocks this: the loss is within maximum_lag_on_failover."
@@ -165,7 +163,7 @@ def _may_write(prospect: Document) -> str:
 def _table(prospect: Document) -> Table:
     header = ["CANDIDATE", "TL", "LSN", "BEHIND (BYTES)", "STREAMING", "AGE", "BLOCKED BY"]
     rows = [_row(candidate) for candidate in prospect["candidates"]]
-    return Table(header, rows, {"BLOCKED BY": "IN ITS WAY"}, whole=True)
+    return Table(header, rows, whole=True)
 
 
 def _row(candidate: Document) -> list[str]:

@@ -19,7 +19,7 @@ _LOSS_CAUSES = {"promotion": "promotion", "recovery": "`raft recover`", "other_s
 def history(output: Format, limit: int) -> int:
     """Print the changes of primary, newest first. Each reason is shown exactly as recorded."""
     document = connect().read("/api/v1/history")
-    entries = list(reversed(_with_loss(document["history"])))[:limit]
+    entries = list(reversed(document["history"]))[:limit]
     rows = [
         [
             *(e["at"], str(e["epoch"]), str(e["timeline"]), e["change"], e["previous"] or "-", e["primary"]),
@@ -29,17 +29,6 @@ def history(output: Format, limit: int) -> int:
     ]
     emit(entries, Table(["WHEN", "EPOCH", "TL", "CHANGE", "FROM", "TO", "LOST", "REASON"], rows), output)
     return Code.DONE
-
-
-def _with_loss(listed: list[Document]) -> list[Document]:
-    """Derive the loss here if the node does not send it, as before 0.5.0."""
-    if all("loss" in entry for entry in listed):
-        return listed
-    from appliance.cluster.json_values import from_json, to_json
-    from appliance.cluster.records import HistoryEntry
-    from appliance.status.history import changes
-
-    return [to_json(change) for change in changes([from_json(HistoryEntry, entry) for entry in listed])]
 
 
 def _lost(entry: Document) -> str:
@@ -66,7 +55,7 @@ def scheduled(output: Format) -> int:
     rows = [
         [o["id"], o["kind"], _moment(o["due_unix_s"]), whom(o), o["requester"], o["reason"] or "-"] for o in waiting
     ]
-    emit(waiting, Table(["ID", "KIND", "WHEN", "TARGET", "BY", "REASON"], rows, {"TARGET": "WHOM"}), output)
+    emit(waiting, Table(["ID", "KIND", "WHEN", "TARGET", "BY", "REASON"], rows), output)
     return Code.DONE
 
 

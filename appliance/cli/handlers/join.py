@@ -92,9 +92,6 @@ def join(token: str, here: Here, timeout_s: float) -> int:
             hint = "the token is reserved for this host: fix the cause, and run the same command again"
             raise CommandError(Code.FAILED, str(problem), [hint]) from None
         raise CommandError(Code.REFUSED, str(problem)) from None
-    if known is not None and known.role is not joined.role:  # a member before 0.6.0 has admitted it unchecked
-        message = f"{path}: role is {known.role}, but the token is for role {joined.role}; correct the file and retry"
-        raise CommandError(Code.FAILED, message)
     if known is None:
         _write_config(path, invitation, joined, tls, address)
         say(sys.stdout, f"wrote {path}; review it, then run `appliance node --check`")
@@ -177,19 +174,19 @@ def _write_config(path: Path, invitation: JoinTicket, joined: Joined, tls: TlsSe
 
 def _shared(joined: Joined) -> dict[str, Mapping[str, object]]:
     """Leave out `webhooks`, which only marks that the member has some."""
-    return {name: section for name, section in (joined.settings or {}).items() if name in SECTIONS}
+    return {name: section for name, section in joined.settings.items() if name in SECTIONS}
 
 
 def _left_to_do(path: Path, joined: Joined, *, is_new: bool) -> Iterator[str]:
     if is_new and not joined.complete:
-        yield "a witness or an older release answered; copy http, bootstrap, backup, vip and pgbouncer from a data node"
+        yield "a witness answered; copy http, bootstrap, backup, vip and pgbouncer from a data node"
     try:
         config = NodeConfig.load(path)
     except ConfigProblem as problem:
         yield from problem.problems
         return
     own = shared_settings(config, config.role)
-    for name in sorted((joined.settings or {}).keys() - own.keys() - {"raft", "http", "postgresql", "log"}):
+    for name in sorted(joined.settings.keys() - own.keys() - {"raft", "http", "postgresql", "log"}):
         yield f"{name}: another member has this section, but this file does not; copy it if this node needs it"
     yield from file_problems(config)
     backup, login = config.backup, config.source_login

@@ -90,9 +90,6 @@ def _postgres_logs(
 def _ask_postgres(client: Client, members: Collection[str], level: str, since_s: float) -> Document:
     query = {"after": f"{max(0.0, time.time() - max(0.0, since_s)):.3f}", "level": level, "member": ",".join(members)}
     answer = client.get(f"/api/v1/logs/postgres?{urlencode(query)}", limit_s=_POSTGRES_LIMIT_S)
-    if answer.status == HTTPStatus.NOT_FOUND and answer.code != "member.unknown":
-        message = "this node runs 0.5.0 or older; read postgres.log in the state directory of the member's host"
-        raise CommandError(Code.FAILED, message)
     if not answer.ok:
         code = Code.NOT_ALLOWED if answer.status == HTTPStatus.FORBIDDEN else Code.FAILED
         raise CommandError(code, answer.text("detail") or f"HTTP {answer.status}")
@@ -102,7 +99,7 @@ def _ask_postgres(client: Client, members: Collection[str], level: str, since_s:
 
 def _caveats(found: Document) -> Iterator[str]:
     for member in found["silent"]:
-        yield f"appliance: {member} is unreachable, or runs 0.5.0 or older; its log is in its state directory"
+        yield f"appliance: {member} is unreachable; its log is in its state directory"
     yield from (escaped(f"appliance: {note}") for note in found["notes"])
 
 

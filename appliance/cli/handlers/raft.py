@@ -98,7 +98,7 @@ def _refused_us(member: Document) -> str:
 
 def _members(view: Document) -> Table:
     header = ["MEMBER", "ROLE", "PEER ID", "ADDRESS", "LINK", "MATCH", "LAG"]
-    return Table(header, [_row(member) for member in view["members"]], {"PEER ID": "REPLICA"})
+    return Table(header, [_row(member) for member in view["members"]])
 
 
 def _row(member: Document) -> list[str]:

@@ -218,7 +218,6 @@ def _table(copies: Sequence[SurvivorCopy]) -> Table:
     return Table(
         [*log, "EPOCH", "PRIMARY", "POSITION", "AS OF"],
         [_row(copy) for copy in copies],
-        {"MEMBER": "COPY OF", "GENERATION": "INCARNATION"},
         whole=True,
     )
 

@@ -7,7 +7,6 @@ from datetime import UTC, datetime
 from typing import Any
 
 from appliance.cli.client.api import Client, Document, connect, leader_of
-from appliance.cli.client.verdicts import application_headline
 from appliance.cli.handlers.standby_lines import standby_lines
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted, redraw, rendered, say
@@ -82,7 +81,7 @@ def screen(view: Document) -> Iterator[str]:
     yield from members_lines(view)
     yield ""
     yield from _facts(view)
-    for problem in (*view["problems"], *view.get("notices", ())):  # a node of 0.1.0 sends no notices
+    for problem in (*view["problems"], *view["notices"]):
         mark, colour = MARKS[problem["severity"]]
         yield painted(f"{mark} {problem['code']}  {problem['message']}", colour)
         if problem["hint"]:
@@ -107,7 +106,7 @@ def topology(view: Document) -> list[str]:
 
 def _headline(view: Document) -> str:
     mark, colour = MARKS[view["verdict"]]
-    headline = view.get("headline") or application_headline(view) or view["verdict"]
+    headline = view["headline"] or view["verdict"]
     subjects = "" if headline == view["verdict"] else f": {headline}"
     verdict = painted(f"{mark} {view['verdict'].upper()}{subjects}", colour)
     system = f" · system {view['system_identifier']}" if view["system_identifier"] else " · not initialized"
@@ -218,7 +217,6 @@ def _feature_lines(view: Document) -> Iterator[str]:
     for feature in reversed(FEATURES):  # from the layout of the whole cluster down to its slots
         for title, field, reference in feature.status_lines:
             try:
-                # An older node does not send every field.
                 lines = list(feature.load(reference)(view)) if view.get(field) else []
             except Exception as error:  # noqa: BLE001  the rest of the status must still be shown
                 lines = [f"feature.failed: this command cannot show the feature {feature.name}: {error!r}"]

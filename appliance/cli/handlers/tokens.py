@@ -42,4 +42,4 @@ def revoke(token: str, manner: RunOptions) -> int:
 
 def _table(tokens: list[Document]) -> Table:
     rows = [[t["name"], t["id"], t["right"], t["at"], t["requester"], t["expires_at"] or "-"] for t in tokens]
-    return Table(["NAME", "ID", "SCOPE", "SINCE", "BY", "EXPIRES"], rows, {"SCOPE": "RIGHT"})
+    return Table(["NAME", "ID", "SCOPE", "SINCE", "BY", "EXPIRES"], rows)

@@ -29,9 +29,8 @@ from appliance.postgres.util.errors import PostgresError
 
 _MAY_HAVE_SECRETS = {"postgresql", "standby_cluster"}
 """Their hidden values do not parse, and no protection of this check depends on them."""
-_POOLED_SESSIONS_SINCE = 5
 _KEEP_POOLING = "to keep pooling without protection, run `appliance config set pooled_sessions=off`"
-_SHARING_RELEASES = ("0.4.", "0.5.", "0.6.", "0.7.0.dev0")
+_SHARING_RELEASES = ("0.6.", "0.7.0.dev0")
 _PINNED_PERCENT = 70
 """of max_connections, as in the session module's limits.c"""
 _CHOOSE = (
@@ -69,7 +68,7 @@ def protection_checks(client: Client, view: Document, configs: Sequence[NodeConf
                     found += _locked_out_clients(config.name, pooler, stored.get("postgresql", {}))
             except PostgresError as error:
                 found.append(Check("upgrade.pooling", config.name, False, f"cannot check its PgBouncer: {error}"))
-        if cluster.policy.pooled_sessions != "off" and cluster.state.format >= _POOLED_SESSIONS_SINCE:
+        if cluster.policy.pooled_sessions != "off":
             routers = client.read("/api/v1/routers")["routers"] if view.get("routers") else []
             found += _lost_pooling(view, routers, poolers)
             found += _crowded_routers(routers, stored.get("postgresql", {}))
@@ -92,7 +91,7 @@ def _state_of(view: Document, document: Document) -> ClusterState:
         members=members,
         config=Config(0, document),
         system_identifier=view["system_identifier"],
-        format=view.get("format", 1),
+        format=view["format"],
     )
 
 
@@ -100,7 +99,7 @@ def _lost_pooling(view: Document, routers: Sequence[Document], poolers: Mapping[
     """Find the ports that pool by transaction now, and would stop doing so."""
     causes = [
         f"{notice['message']}; {notice['hint']}"
-        for notice in view.get("notices", ())
+        for notice in view["notices"]
         if notice["code"] == "sessions.unprotected"
     ]
     versions = {f"router {each['name']}": parse_version(f"PgBouncer {each['pgbouncer']}") for each in _pooling(routers)}

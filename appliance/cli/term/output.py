@@ -4,7 +4,6 @@ import os
 import re
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import field
 from enum import StrEnum
 from typing import TextIO
 
@@ -27,8 +26,6 @@ class Table:
 
     header: Sequence[str]
     rows: Sequence[Sequence[str]]
-    tsv_names: Mapping[str, str] = field(default_factory=dict)
-    """Columns that keep an earlier name in `-o tsv`, because scripts select them by it."""
     whole: bool = False
     """Keep every column on a narrow terminal too, for example because a confirmation depends on them."""
 
@@ -64,8 +61,7 @@ def rendered(document: object, table: Table, wanted: Format, *, text: Sequence[s
             return [(dumped if readable else yaml.safe_dump(document, sort_keys=False)).rstrip()]
         case Format.TSV:
             # A tab or line break inside a cell would be read as a separator.
-            header = [table.tsv_names.get(name, name) for name in table.header]
-            return ["\t".join(escaped(" ".join(cell.split())) for cell in row) for row in [header, *table.rows]]
+            return ["\t".join(escaped(" ".join(cell.split())) for cell in row) for row in [table.header, *table.rows]]
         case Format.NAME:
             return [escaped(row[0]) for row in table.rows]
         case Format.TABLE:

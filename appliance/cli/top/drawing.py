@@ -37,7 +37,7 @@ def joined(lines: Iterable[Text]) -> Text:
 def head(view: Document) -> Iterator[Text]:
     mark, tone = MARKS[view["verdict"]]
     yield Text.assemble(text(f"{view['name']} ", "bold"), text(f"{mark} {view['summary']}", f"bold {_STYLES[tone]}"))
-    if view["verdict"] != "stale" and view.get("subjects"):  # a node before 0.6.0 does not send the field
+    if view["verdict"] != "stale" and view["subjects"]:
         yield text(view["subjects"])
     if view["notice"]:
         yield text(view["notice"], "yellow")
@@ -53,14 +53,14 @@ def body(view: Document, width: int) -> Iterator[Text]:
         named = " ".join(f"[{step}]" if index == int(done) else step for index, step in enumerate(steps))
         progress = f"{_bar(done / (len(steps) or 1))} {named} {operation['detail']}"
         yield joined(text(line, "cyan") for line in (operation["title"], progress))
-    activity = view.get("activity")  # a node before 0.5.0 does not send the field
+    activity = view["activity"]
     blockers = [text(line) for line in activity["blockers"]] if activity else []
     sessions = list(_sessions(activity, width)) if activity else []
     # During a queue the sessions matter more than the members, and a small terminal must show them.
     yield from (*blockers, *sessions) if blockers else ()
     yield from _members(view["members"])
     lease, seen = view["lease"], f"seen from {view['node']}"
-    if standby := view.get("standby"):  # a node of 0.1.0 does not send the field
+    if standby := view["standby"]:
         yield text(f"WAL   {standby['source']} · {seen}", "" if standby["well"] else "yellow")
     else:
         yield text(f"Lease {_bar(lease['left_s'] / lease['ttl_s'])} {lease['left_s']:.1f} s · {seen}")
@@ -70,7 +70,7 @@ def body(view: Document, width: int) -> Iterator[Text]:
     for trend in view["trends"]:
         label, peak = escaped(f"{trend['title']:<12}{trend['now']:>10} "), escaped(f" peak {trend['peak']:<10}")
         yield Text.assemble(label, (sparkline(trend["values"], width - len(label + peak)), "cyan"), (peak, "dim"))
-    if backups := view.get("backups"):  # a node of 0.1.0 does not send the field
+    if backups := view["backups"]:
         for fact in backups["facts"]:
             yield text(f"{fact['title']:<12}{fact['text']}", "yellow" if fact["failed"] else "")
     for tenure in view["leadership"][: -_CHANGES_SHOWN - 1 : -1]:

@@ -159,10 +159,6 @@ def absent_paths(roles: Mapping[str, Role], databases: Mapping[str, Database]) -
         yield from ((*own, "extensions", inner) for inner, each in database.extensions.items() if each.absent)
 
 
-def absent_keys(roles: Mapping[str, Role], databases: Mapping[str, Database]) -> Iterator[str]:
-    return map(".".join, absent_paths(roles, databases))
-
-
 def absent_in(document: Mapping[str, object]) -> frozenset[ObjectPath]:
     """Return the entries of a configuration that have `absent: true`; none if its declarations are invalid."""
     try:

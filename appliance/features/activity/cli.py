@@ -45,9 +45,6 @@ def rank(since_s: float, until_s: float, filters: dict[str, str], output: Format
     if until_s > 0:
         query["until"] = f"{max(0.0, now_s - until_s):.1f}"
     answer = connect().get(f"{_PATH}/queries?{urlencode(query)}", limit_s=_RANKING_LIMIT_S)
-    if answer.status == HTTPStatus.NOT_FOUND and answer.code not in {"activity.outside_history", "member.unknown"}:
-        message = "this node runs 0.5.0 or older, and cannot rank queries; use an upgraded node, or `activity --at`"
-        raise CommandError(Code.FAILED, message)
     if not answer.ok:
         code = Code.NOT_ALLOWED if answer.status == HTTPStatus.FORBIDDEN else Code.FAILED
         raise CommandError(

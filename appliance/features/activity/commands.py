@@ -100,7 +100,7 @@ def terminate(
     ] = None,
     user: Annotated[
         str | None,
-        typer.Option("--user", "--role", "-U", metavar="ROLE", help="Select the sessions of this database user."),
+        typer.Option("--user", "-U", metavar="ROLE", help="Select the sessions of this database user."),
     ] = None,
     database: Annotated[
         str | None,

@@ -211,7 +211,7 @@ async def _ask(dispatcher: Dispatcher, member: str, question: object, kind: type
     if asked.exception() is None:
         with suppress(ValueError):
             return from_json(kind, json.loads(asked.result()))
-    return "it does not answer in time, or is older than 0.5.0"
+    return "it does not answer in time"
 
 
 async def _ask_history(dispatcher: Dispatcher, at_s: float, limit_s: float) -> dict[str, Past]:

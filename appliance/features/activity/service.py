@@ -7,7 +7,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import assert_never
 
-from appliance.cluster.activity.commands import SINCE_FORMAT, NoteSignal
+from appliance.cluster.activity.commands import NoteSignal
 from appliance.cluster.json_values import to_json
 from appliance.cluster.zones.members import zone_of
 from appliance.features.activity import finding_events, live, selection, signals
@@ -111,14 +111,14 @@ class ActivityService(Service):
 
     def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
         state = snapshot.state
-        if snapshot.raft.role == "leader" and state.format >= SINCE_FORMAT and state.initialised:
+        if snapshot.raft.role == "leader" and state.initialised:
             yield Job("events", self._record_findings, 60.0)
         # No job has a limit that a hung disk would exceed: that costs only history, and has its own finding.
         yield Job("history", self._write, math.inf)
         is_sampled = self._is_sampled(snapshot)
         if is_sampled or self._sampled_server is not None:
             yield Job("sample", self._sample, math.inf, key=is_sampled)
-        if is_sampled and state.leader == self._name and state.format >= SINCE_FORMAT:
+        if is_sampled and state.leader == self._name:
             yield Job("copy", self._copy, 60.0)
         if is_sampled and self._checks_sequences(snapshot):
             yield Job("sequences", self._check_sequences, math.inf, key=state.epoch)
@@ -317,8 +317,7 @@ class ActivityService(Service):
             return result
         self.runtime.run_soon("sample")
         event = _event_of(self._name, asked, result)
-        can_record = self.node.cluster.view().state.format >= SINCE_FORMAT
-        if event is not None and can_record and isinstance(self.node.cluster.propose(event, _EVENT_LIMIT_S), Applied):
+        if event is not None and isinstance(self.node.cluster.propose(event, _EVENT_LIMIT_S), Applied):
             return result
         return replace(result, message=f"{result.message}; no event was recorded, but `appliance audit` has it")
 

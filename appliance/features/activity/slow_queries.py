@@ -114,7 +114,7 @@ def _coverage(name: str, parts: Sequence[MemberTime], answer: Ranking | None, *,
     if answer is not None:
         problem = answer.history_problem
     elif is_member:
-        problem = "it does not answer, or runs 0.5.0 or older; only its time as the primary can be counted, from copies"
+        problem = "it does not answer; only its time as the primary can be counted, from copies"
     else:
         problem = "it is no longer a member; its time as the primary is counted from copies"
     return Coverage(name, round(ranking.length_s(_spans(name, parts)), 1), problem)

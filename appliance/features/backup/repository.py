@@ -150,13 +150,8 @@ class Repository:
             )
         return shown
 
-    # A probe is an empty stanza. That of 0.2.0 is only the file archive.info, which holds the stanza's name.
-
-    def write_probe(self, *, for_old_members: bool = False) -> None:
-        if for_old_members:
-            with suppress(PostgresError):  # the command is internal, and newer versions lack it
-                self._run("repo-put", f"archive/{self.stanza}/archive.info", text=self.stanza, limit_s=QUICK_LIMIT_S)
-                return
+    def write_probe(self) -> None:
+        """A probe is an empty stanza."""
         with tempfile.TemporaryDirectory(prefix="query-", dir=self.site.directory) as place:
             Path(place, "global").mkdir()
             Path(place, "global/pg_control").write_bytes(control_file())
@@ -172,7 +167,7 @@ class Repository:
         if not self._run("repo-ls", f"archive/{self.stanza}", limit_s=QUICK_LIMIT_S):
             return False
         text = self._run("repo-get", f"archive/{self.stanza}/archive.info", limit_s=QUICK_LIMIT_S)
-        if text != self.stanza and "[db:history]" not in text:
+        if "[db:history]" not in text:
             raise PostgresError("cannot decrypt what another member wrote; use the same cipher_pass on all members")
         return True
 

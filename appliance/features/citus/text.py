@@ -29,11 +29,11 @@ def group_table(citus: Document) -> Table:
 
 
 def citus_lines(view: Document) -> Iterator[str]:
-    citus = view.get("citus")  # a node of 0.1.0 does not send the field
+    citus = view["citus"]
     for group in citus["groups"] if citus else ():
         members = (f"{member['name']} {member['role']}" for member in group["members"])
         shards = f"{group['shards']} shards" if group["shards"] else ""
-        application = group.get("application_health")  # a node before 0.6.0 does not send the field
+        application = group["application_health"]
         parts = (
             f"group {group['group']} {group['name']}",
             group["health"],

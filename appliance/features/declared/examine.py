@@ -3,13 +3,11 @@
 from collections.abc import Mapping
 from contextlib import closing, suppress
 
-from appliance.cluster import old_texts
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.declared.policy import newly_absent
-from appliance.cluster.declared.values import DROPS_SINCE_FORMAT, Drop, ObjectPath
+from appliance.cluster.declared.values import Drop, ObjectPath
 from appliance.features.declared import catalog
 from appliance.features.declared.preloading import configured_libraries, declared_extensions
-from appliance.features.declared.rules import suspended
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model import requests
@@ -67,12 +65,6 @@ def _examine_drops(
         return request, ()
     if state.standby is not None or read_policy(document).source is not None:
         return request, tuple(_nothing(path, "this is a standby cluster") for path in new)
-    if old_texts.is_config_rollback(context.order.reason):
-        return request, tuple(_nothing(path, "it was declared for an earlier version") for path in new)
-    if state.format < DROPS_SINCE_FORMAT:
-        if why := suspended(state) if state.primary else "there is no primary":
-            return request, _unverified(f"{why}, and not every member runs 0.3.0 yet")
-        return request, tuple(Check("declared.drop", "", True, f"DROPS {'.'.join(p)} if it exists") for p in new)
     answer = _ask(cluster, state.primary, AskObjects(new))
     if answer.problem:
         return request, _unverified(answer.problem)

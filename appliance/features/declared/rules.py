@@ -3,11 +3,8 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import field
 
-from appliance.cluster import old_texts
-from appliance.cluster.declared.policy import newly_absent
 from appliance.cluster.declared.values import (
     DEFAULT,
-    DROPS_SINCE_FORMAT,
     NO_DEFAULT_ROLE,
     Database,
     Extension,
@@ -61,16 +58,6 @@ def suspended(state: ClusterState) -> str:
     kinds = (each.kind for each in state.operations if not each.phase.ended)
     busy = next((kind for kind in kinds if kind in {OperationKind.RESTORE, OperationKind.UPGRADE}), None)
     return f"the {busy} is in progress" if busy else ""
-
-
-def unlogged_drops(before: ClusterState, after: ClusterState) -> frozenset[ObjectPath]:
-    """Return the entries whose objects a primary that has just seen this change identifies itself.
-
-    Before format 3, the log cannot record them.
-    """
-    if after.format >= DROPS_SINCE_FORMAT or suspended(after) or old_texts.is_config_rollback(after.config.reason):
-        return frozenset()
-    return newly_absent(before.config.document, after.config.document)
 
 
 def quoted(name: str) -> str:

@@ -9,7 +9,7 @@ from appliance.cluster.declared.policy import absent_in
 from appliance.cluster.declared.values import GENERATED, ObjectPath
 from appliance.features.declared.converge import EVERYTHING, OutdatedError, Round
 from appliance.features.declared.examine import find_objects
-from appliance.features.declared.rules import suspended, unlogged_drops
+from appliance.features.declared.rules import suspended
 from appliance.frozen import frozen, replace
 from appliance.ha.model.declared import AskObjects, DeclaredReport, Failure, FoundObjects
 from appliance.ha.model.reports import Report
@@ -65,7 +65,10 @@ class DeclaredService(Service):
         return {"host": str(section.socket_dir), "port": str(section.port)}
 
     def _track_unlogged(self, previous: NodeSnapshot, shown: NodeSnapshot) -> None:
-        """Note the drops that the log does not record. They end with the epoch or with this process."""
+        """Note the drops in the configuration of a bootstrap, which the log does not record.
+
+        They end with the epoch or with this process.
+        """
         before, after = previous.state, shown.state
         self._ran_bootstrap |= after.bootstrap is not None and shown.seen.job is not None
         if (before.epoch, before.recovery) != (after.epoch, after.recovery) or after.standby is not None:
@@ -76,8 +79,6 @@ class DeclaredService(Service):
             unchanged = absent_in(before.config.document) & absent_in(after.config.document)
             for path in self._unlogged.copy().keys() - unchanged:
                 self._unlogged.pop(path, None)
-            if CurrentStatus(previous, 0.0).writable:
-                self._unlogged |= dict.fromkeys(unlogged_drops(before, after))
 
     def observe(self, shown: NodeSnapshot) -> None:
         self._track_unlogged(self._previous or shown, shown)

@@ -4,8 +4,7 @@ from collections.abc import Iterator
 from typing import Literal
 
 from appliance.cluster.declared import secret_access
-from appliance.cluster.declared.policy import absent_keys
-from appliance.cluster.declared.values import ACTS_ONCE, DROPS_SINCE_FORMAT, REDECLARE
+from appliance.cluster.declared.values import ACTS_ONCE, REDECLARE
 from appliance.features.declared.preloading import configured_libraries, not_preloaded
 from appliance.features.declared.rules import suspended
 from appliance.ha.model.reports import lacks_config
@@ -32,7 +31,7 @@ def declared_view(present: CurrentStatus) -> DeclaredView | None:
 
 
 def _not_preloaded(present: CurrentStatus, on_primary: str | None) -> tuple[str, ...]:
-    """A standby reports its value only while a change of it awaits a restart. A primary on 0.5.0 does the same."""
+    """A standby reports its value only while a change of it awaits a restart."""
     configured = configured_libraries(present.policy)
     running = {present.state.primary or "": configured if on_primary is None else on_primary}
     after_restart = {}
@@ -51,10 +50,6 @@ def declared_findings(present: CurrentStatus) -> Iterator[Finding]:
     messages += [f"{more} more declarations have failed"] if (more := view.failed - len(messages)) else []
     for message in messages:
         yield Finding("declared.failed", "degraded", "", message, "fix the cause or the setting; the primary retries")
-    may_drop = present.state.standby is not None and present.state.format < DROPS_SINCE_FORMAT
-    if may_drop and (absent := ", ".join(absent_keys({}, present.policy.databases))):
-        message = f"{absent}: has absent: true, and a member on 0.2.0 would drop it after a promotion"
-        yield Finding("declared.absent", "degraded", "", message, "remove the entry; drop objects in the source only")
 
 
 def declared_notices(present: CurrentStatus) -> Iterator[Finding]:

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from datetime import UTC, datetime
 
 from appliance.cli.client.api import Document, leader_of, view_failure
-from appliance.cli.client.verdicts import application_headline, health_of, why_unknown
+from appliance.cli.client.verdicts import application_headline, why_unknown
 from appliance.cli.handlers.status import MARKS
 from appliance.cli.term.output import Table, painted
 from appliance.frozen import frozen
@@ -46,7 +46,7 @@ class Row:
 def row_of(context: str, view: Document) -> Row:
     """Summarize a status. Convert every value, so that a malformed one fails here and not in the table of all rows."""
     members, leader = view["members"], leader_of(view)
-    backup = view.get("backup") or {}  # a node of 0.1.0 does not send the field
+    backup = view["backup"] or {}
     drill = backup.get("last_drill")
     releases = sorted({int(member["server_version"]) for member in members if member["server_version"]})
     if view["verdict"] not in {"healthy", "degraded", "critical", "stale", "unknown"}:
@@ -58,8 +58,8 @@ def row_of(context: str, view: Document) -> Row:
         context=context,
         health=view["verdict"] if view["quorum"] else "stale",
         detail=": ".join(filter(None, (application_headline(view), problem))),
-        cluster_health=health_of(view, "cluster"),
-        application_health=health_of(view, "application"),
+        cluster_health=str(view["cluster_health"]),
+        application_health=str(view["application_health"]),
         cluster=str(view["name"]),
         primary=str(leader) if view["primary"] else None,
         standby_leader=str(leader) if leader and not view["primary"] else None,

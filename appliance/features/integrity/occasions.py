@@ -2,10 +2,9 @@
 
 from collections.abc import Iterator
 
-from appliance.cluster import old_texts
 from appliance.cluster.causes import Failure
 from appliance.cluster.integrity.commands import BeginPageCheck
-from appliance.cluster.integrity.values import SINCE_FORMAT, Scope
+from appliance.cluster.integrity.values import Scope
 from appliance.cluster.records import OperationKind, Order
 from appliance.features.integrity.feature import scheduled_s
 from appliance.ha.election.fitness import faults
@@ -19,7 +18,7 @@ _PAUSE_PER_SECOND_READ = 5
 
 def due(shown: NodeSnapshot) -> BeginPageCheck | None:
     state = shown.state
-    if state.format < SINCE_FORMAT or state.pause is not None:
+    if state.pause is not None:
         return None
     for kind, members, reason, occasion in _occasions(shown):
         if (key := f"{reason} {occasion}") not in state.integrity.occasions and not state.page_check:
@@ -38,7 +37,7 @@ def _occasions(shown: NodeSnapshot) -> Iterator[tuple[OperationKind, tuple[str, 
         ready = report.running and (report.streaming or name == state.leader)
         if known and name in damaged and ready and report.incarnation not in {"", known.incarnation}:
             yield OperationKind.VERIFY, (name,), f"{name} has a rebuilt data directory", report.incarnation
-        logged = any(fault.from_log or old_texts.is_logged_damage(fault.message) for fault in faults(seen))
+        logged = any(fault.from_log for fault in faults(seen))
         day = (shown.wall_time // _DAY_S, known.episodes_s[-1:] if known else ())
         if name not in damaged and ready and logged:
             yield OperationKind.VERIFY, (name,), f"{NOTICED} on {name}", day

@@ -5,14 +5,14 @@ from typing import Literal
 
 from appliance.cluster.integrity.commands import BeginPageCheck
 from appliance.cluster.integrity.steps import yields
-from appliance.cluster.integrity.values import DISPUTED, OUTDATED, SINCE_FORMAT, Scope
+from appliance.cluster.integrity.values import DISPUTED, OUTDATED, Scope
 from appliance.cluster.records import OperationKind, RestartWish
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.features.integrity.text import damage_in_words, dispute_in_words, overruled_in_words, relations_in_words
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.restart import restart_checks
-from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.election.eligibility import unknown
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check, runs_owner_code
@@ -115,13 +115,12 @@ def _command(request: VerifyPages | RepairPages, context: RequestContext) -> Beg
     return BeginPageCheck(context.id, OperationKind(request.kind), request.scope, context.order)
 
 
-_FORMAT = Needs(format=SINCE_FORMAT, code="integrity.format")
 _ACCEPT_LOSS = ADMIN.only("--accept-loss", lambda request: request.scope.accept_loss)  # backups expire again
-VERIFY = OperationSpec(VerifyPages, _checks, _command, conflicts=conflicts.NONE, needs=(_FORMAT, _ACCEPT_LOSS))
+VERIFY = OperationSpec(VerifyPages, _checks, _command, conflicts=conflicts.NONE, needs=(_ACCEPT_LOSS,))
 REPAIR = OperationSpec(
     RepairPages,
     _checks,
     _command,
     conflicts=replace(conflicts.EXCLUSIVE, backup=conflicts.Outcome.ALLOW),
-    needs=(_FORMAT, ADMIN.only("--source", lambda request: request.source)),
+    needs=(ADMIN.only("--source", lambda request: request.source),),
 )

@@ -11,7 +11,6 @@ from psycopg.conninfo import conninfo_to_dict
 
 from appliance.cluster.backup.values import Attempt
 from appliance.cluster.integrity.commands import BeginPageCheck, EndPageCheck
-from appliance.cluster.integrity.values import SINCE_FORMAT
 from appliance.cluster.records import OperationKind
 from appliance.features.integrity.member import MODULE, Member
 from appliance.features.integrity.messages import AskPages, PageAnswer, Question
@@ -71,8 +70,6 @@ class IntegrityService(Service):
         state, name = self.node.cluster.view().state, self.node.config.name
         if state.page_check is None or name not in state.members:
             raise PostgresError("it has not applied the start of the operation")
-        if state.format < SINCE_FORMAT:
-            raise PostgresError("pages are compared only after every member is upgraded")
         shown, key = self.runtime.snapshot, (state.page_check.id, state.members[name].incarnation)
         if shown is None or not key[1] or shown.seen.directory.incarnation != key[1]:
             raise PostgresError("it is being rebuilt")

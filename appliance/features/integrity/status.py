@@ -50,7 +50,7 @@ def integrity_notices(present: CurrentStatus) -> Iterator[Finding]:
 
 
 def integrity_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
-    if not present.state.initialised or present.state.format < 3:
+    if not present.state.initialised:
         return
     scheduled = bool(present.policy.integrity.verify.offsets_s)
     detail = f"pages are {'' if scheduled else 'not '}verified on a schedule"

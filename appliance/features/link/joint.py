@@ -81,7 +81,7 @@ class Joints:
         if command is None or link.id not in command.joint.links:
             return
         if not theirs.problem and not any(each.id == theirs.id for each in state.operations):
-            outcome = self._node.cluster.propose(with_request(state, command, theirs.id, request), PROPOSE_LIMIT_S)
+            outcome = self._node.cluster.propose(with_request(command, theirs.id, request), PROPOSE_LIMIT_S)
             if not isinstance(outcome, Refused) or outcome.index is None:
                 return
             self._node.events.emit("joint.refused", "warning", operation=theirs.id, reason=outcome.reason)

@@ -7,7 +7,6 @@ from typing import Protocol
 from appliance.cluster import router_tokens
 from appliance.cluster.access.keys import keys_of_former_hosts
 from appliance.cluster.apply import apply
-from appliance.cluster.joint.values import SINCE_FORMAT as JOINT_SINCE_FORMAT
 from appliance.cluster.links.card import card_of
 from appliance.cluster.links.commands import UseInvitation
 from appliance.cluster.links.values import Card, Link, LinkKind
@@ -138,7 +137,7 @@ class LinkService(Service):
         for each in router_tokens.missing(state, answer.router_tokens):
             if self._cluster.view().is_leader:
                 terms = answer.router_token_terms.get(each.id)
-                command = router_tokens.command_for(state, each, terms, Order(link.peer, "", wall_time()))
+                command = router_tokens.command_for(each, terms, Order(link.peer, "", wall_time()))
                 self._cluster.propose(command, PROPOSE_LIMIT_S)
 
     def _log(self, problem: str) -> None:
@@ -168,8 +167,6 @@ class LinkService(Service):
         view = self._cluster.view()
         answer = Answer(self._card(view.state, view.index, link.id), version, current, view.leader or "")
         answer = complete(view.state, answer) if complete is not None and current else answer
-        if view.state.format < JOINT_SINCE_FORMAT:
-            return answer
         if link.kind is LinkKind.SITE:
             answer = replace(
                 answer,

@@ -29,6 +29,6 @@ def reload(
     names = without_cluster([named("MEMBER", name) for name in members or ()])
     only = role_of(role)
     question = f"Reload the configuration files on {', '.join(names) or 'all members'}{only and f' with role {only}'}?"
-    body = {"members": list(names), "reason": reason, **({"role": only} if only else {})}  # 0.1.0 refuses the key
+    body = {"members": list(names), "reason": reason, "role": only}
     change = ChangeRequest("reload", "/api/v1/reloads", body, question)
     return carry_out(change, manner)

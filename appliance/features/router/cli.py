@@ -16,7 +16,7 @@ _GROUPS_SHOWN = 20
 
 def invite(name: str, roles: list[str], valid_for: str, output: Format) -> int:
     body: dict[str, object] = {"name": name, "roles": roles}
-    if valid_for:  # earlier releases refuse this field
+    if valid_for:
         body["valid_for"] = valid_for
     answer = connect().change("/api/v1/routers/invitations", body)
     if not answer.ok:

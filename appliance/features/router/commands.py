@@ -14,9 +14,7 @@ app = typer.Typer(help="Give applications one local address.", no_args_is_help=T
 def invite(
     roles: Annotated[
         list[str],
-        typer.Option(
-            "--user", "--role", "-U", metavar="ROLE", help="Let this PostgreSQL role log in. Repeat it for more."
-        ),
+        typer.Option("--user", "-U", metavar="ROLE", help="Let this PostgreSQL role log in. Repeat it for more."),
     ],
     name: Annotated[str, typer.Argument(metavar="[NAME]", help="Give the token this name.")] = "",
     valid_for: Annotated[

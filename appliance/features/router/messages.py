@@ -146,7 +146,7 @@ class Status:
     version: str = ""
     pgbouncer: str = ""
     problem: str = ""
-    unprotected: str = "the router is older than 0.5.0"
+    unprotected: str = "the router has not reported it"
     """why its pooled ports pass session state between clients; empty if they do not"""
     usage: Mapping[str, Usage] = field(default_factory=dict)
     """by endpoint, without the reads that go to another standby"""
@@ -186,12 +186,12 @@ class RouterView:
     version: str
     pgbouncer: str
     problem: str
-    unprotected: str = "the member is older than 0.5.0"
+    unprotected: str = "the member has not reported it"
     """why its pooled ports pass session state between clients; empty if they do not"""
     client_sslmode: str = ""
     """its PgBouncers' client_tls_sslmode; empty: unknown"""
     pinned: int | None = None
-    """its clients that have been pinned for a few seconds; null if the router or the member is older than 0.6.0"""
+    """its clients that have been pinned for a few seconds"""
     pgbouncer_update: str = "unknown"
     """restart: its program file was replaced; offered: apt has an update; none: apt has none; or unknown"""
     not_pooled: str = ""

@@ -13,7 +13,7 @@ def status_lines(view: Mapping[str, Any]) -> Iterator[str]:
 
 
 def client_lines(lists: Mapping[str, Any], most: int) -> Iterator[str]:
-    """Yield nothing while no client is pinned and none was refused. An older member sends neither list."""
+    """Yield nothing while no client is pinned and none was refused."""
     if pinned := lists.get("pinned"):
         yield f"{counted(_total(pinned), 'client')} pinned:"
         yield from _group_lines(pinned, most)

@@ -18,7 +18,7 @@ _LIMIT_S = 30.0
 
 def switchover(to: str, reason: str, manner: RunOptions, **accepted: bool) -> int:
     name, question = secrets.token_hex(8), f"Stop writes for about two seconds and make {to} the primary site?"
-    body = {"to": to, "reason": reason, **{key: True for key in accepted if accepted[key]}}  # 0.2.0 refuses these
+    body = {"to": to, "reason": reason, **accepted}
     change = ChangeRequest("site switchover", "/api/v1/site/switchover", body, question)
     client, change = connect(), replace(change, limit_s=_LIMIT_S)
     if manner.yes and not manner.dry_run:

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 
 from appliance.cluster.sites import settings
 from appliance.cluster.sites.roles import follows
-from appliance.cluster.sites.values import FACTS_SINCE_FORMAT
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.election.eligibility import leader_candidates
@@ -20,13 +19,11 @@ def copied(state: ClusterState) -> tuple[int, ...]:
 
 
 def in_watch(state: ClusterState, watch: Watch) -> Watch:
-    if state.format < FACTS_SINCE_FORMAT:
-        return watch
     return replace(watch, capabilities=(SETTINGS,), copied=copied(state))
 
 
 def in_answer(state: ClusterState, watch: Watch, answer: Answer) -> Answer:
-    if state.format < FACTS_SINCE_FORMAT or state.site is None or answer.progress is None:
+    if state.site is None or answer.progress is None:
         return answer
     sends = SETTINGS in watch.capabilities and not follows(state) and watch.copied < settings.version_of(state)
     progress = replace(
@@ -41,7 +38,7 @@ def in_answer(state: ClusterState, watch: Watch, answer: Answer) -> Answer:
 
 
 def slots_of(state: ClusterState, reports: Mapping[str, ReportSeen], index: int) -> SiteSlots | None:
-    if state.format < FACTS_SINCE_FORMAT or state.site is None:
+    if state.site is None:
         return None
     fresh = {name: seen for name, seen in reports.items() if seen.age_s <= FRESH_S}
     slots, kept = SiteSlots((state.site.term.number, state.recovery.number, index)), state.logical_slots.kept

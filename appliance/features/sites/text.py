@@ -7,7 +7,7 @@ from appliance.words import size
 
 
 def site_lines(view: Document) -> Iterator[str]:
-    site = view.get("site")  # a node of 0.1.0 does not send the field
+    site = view["site"]
     if not site:
         return
     change = f" · {site['change']}" if site["change"] else ""

@@ -1,7 +1,6 @@
 """Show the proposed settings, and apply them as an ordinary change of the configuration."""
 
 import sys
-from http import HTTPStatus
 from urllib.parse import urlencode
 
 from appliance.cli.client.api import Document, connect
@@ -16,7 +15,7 @@ _WHAT = "config tune"
 
 
 def _suggestions(tuning: Document) -> list[str]:
-    """A member of an earlier release sends none."""
+    """A member of 0.6.0 sends none."""
     return [
         f"not applied: `appliance config set postgresql.parameters.{each['name']}={each['tuned']}` {each['reason']}"
         for each in tuning.get("optional", ())
@@ -26,13 +25,11 @@ def _suggestions(tuning: Document) -> list[str]:
 def tune(reason: str, manner: RunOptions) -> int:
     client = connect()
     answer = client.get("/api/v1/config/tuning?consistency=linearizable")
-    if answer.status == HTTPStatus.NOT_FOUND:
-        raise CommandError(Code.REFUSED, f"{_WHAT} needs release 0.4.0 on every member; upgrade them first")
     if not answer.ok:
         raise refused(_WHAT, answer)
     tuning, version = answer.body, answer.body["version"]
     if tuning["problem"]:
-        hint = "nothing was changed; start, upgrade or remove those members, and try again"
+        hint = "nothing was changed; start or remove those members, and try again"
         raise CommandError(Code.REFUSED, f"{_WHAT}: {tuning['problem']} (tune.unknown)", [hint])
     rows = [
         [s["name"], s["current"] or "-", s["tuned"], f"KEPT as set in {s['kept']}" if s["kept"] else s["reason"]]

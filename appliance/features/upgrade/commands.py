@@ -73,7 +73,7 @@ def postgres(
             "config": patch_of(settings or ()),
             "update_extensions": update_extensions,
             "reason": reason,
-            **({"keep_current": True} if keep_current else {}),  # 0.2.0 refuses the key
+            "keep_current": keep_current,
         }
         question = f"Stop the cluster and upgrade it to PostgreSQL {to}?"
         change = ChangeRequest("upgrade", _PATH, body, question, limit_s=EXAMINE_LIMIT_S + 60)

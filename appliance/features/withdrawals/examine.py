@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator
 
-from appliance.cluster.access.values import SINCE_FORMAT
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
 from appliance.features.withdrawals.rules import Prediction, PredictWithdrawals
@@ -15,7 +14,7 @@ _UNKNOWN = "the result names each withdrawal, and its undo"
 
 
 def withdrawal_checks(state: ClusterState, restorer: str, target: Position, cluster: ClusterAccess) -> Iterator[Check]:
-    if state.format < SINCE_FORMAT or state.standby is not None:
+    if state.standby is not None:
         return
     member = state.primary or restorer
     answer = cluster.ask(member, PredictWithdrawals(target), _ASK_LIMIT_S)

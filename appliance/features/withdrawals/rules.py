@@ -88,7 +88,7 @@ class Roles:
     facts: frozenset[Fact] = frozenset()
     passwords: Mapping[str, Password] = field(default_factory=dict, hash=False)
     origins: Mapping[str, Origin] = field(default_factory=dict, compare=False)
-    """empty in a record that release 0.5.0 has written or copied"""
+    """empty in a record that release 0.5.0 has written"""
     limits: Mapping[str, int] = field(default_factory=dict, compare=False)
     """the connection limits above 0"""
 

@@ -68,8 +68,6 @@ class WithdrawalService(Service):
             yield Job("record", partial(self._on_primary, snapshot), 120.0, key)
         elif newer:
             yield Job("record", partial(self._on_standby, snapshot, newer), 120.0, newer)
-        elif self._record is not None and not self._record.roles.origins and state.primary not in {None, snapshot.node}:
-            yield Job("record", partial(self._ask_for_oids, snapshot), 120.0, state.primary)
 
     def amend(self, report: Report) -> Report:
         return report if self._record is None else replace(report, roles_record=self._record.version)
@@ -113,11 +111,6 @@ class WithdrawalService(Service):
     def _on_standby(self, snapshot: NodeSnapshot, newer: tuple[str, ...], _: IsCurrent) -> float:
         self._fetch(snapshot, newer)
         return _ASK_LIMIT_S
-
-    def _ask_for_oids(self, snapshot: NodeSnapshot, _: IsCurrent) -> float:
-        """Release 0.5.0 drops the OIDs from its copy, so the primary may have more under the same version."""
-        self._fetch(snapshot, (snapshot.state.primary or "",))
-        return EVERY_S
 
     def _on_primary(self, snapshot: NodeSnapshot, is_current: IsCurrent) -> float:
         section = self.node.config.postgresql

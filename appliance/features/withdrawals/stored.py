@@ -15,7 +15,7 @@ def encode(record: Record) -> str:
 
 
 def decode(raw: bytes) -> Record:
-    """Raise ValueError if the record is damaged. Release 0.5.0 writes no checksum, and drops it from its copies."""
+    """Raise ValueError if the record is damaged. Release 0.5.0 writes no checksum."""
     try:
         document = json.loads(raw)
     except RecursionError as error:

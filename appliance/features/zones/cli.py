@@ -16,7 +16,7 @@ from appliance.cluster.config_parsers import ZONE
 
 def list_zones(output: Format) -> int:
     view = expect_features(connect().read("/api/v1/cluster"), "zones")
-    zones = view.get("zones", [])  # a node of 0.1.0 does not send the field
+    zones = view["zones"]
     table = _zone_table(zones)
     emit(zones, table, output, text=table.lines() if zones else ["no member has the tag zone"])
     return Code.DONE
@@ -82,7 +82,7 @@ def list_lost(output: Format) -> int:
     view = expect_features(connect().cluster(), "zones")
     kept = [*view.get("lost", []), *view.get("peer_lost", [])]
     table = _lost_table(view, kept)
-    unknown = [f"unknown: {gap}" for gap in _not_asked(view)]
+    unknown = [f"unknown: {gap}" for gap in view["lost_unknown"]]
     if kept:
         lines = [*table.lines()]
     elif unknown:
@@ -95,17 +95,6 @@ def list_lost(output: Format) -> int:
     if unknown and output is not Format.TABLE:
         say(sys.stderr, *unknown)
     return Code.DONE
-
-
-def _not_asked(view: Document) -> list[str]:
-    if "lost_unknown" in view:
-        return list(view["lost_unknown"])
-    # A node before 0.5.0 lists only what its own cluster has reported.
-    silent = (m["name"] for m in view["members"] if m["state"] == "unknown" and m["role"] != "witness")
-    gaps = [f"{name} could not be asked, because it is unreachable" for name in silent]
-    if view.get("site"):
-        gaps.append(f"site {view['site']['peer']} was not asked; run `appliance lost` there")
-    return gaps
 
 
 def _peer_note(view: Document) -> list[str]:

@@ -7,7 +7,7 @@ from appliance.cluster.config import read_policy
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
-from appliance.ha.admission.config import absent_checks, minimums_check
+from appliance.ha.admission.config import minimums_check
 from appliance.ha.admission.protections import new_cluster_checks, starts_alone
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model import requests
@@ -65,7 +65,6 @@ def bootstrap_checks(request: requests.Bootstrap, context: RequestContext) -> tu
     return (
         *checks,
         minimums_check(state, policy),
-        *(absent_checks(policy) if request.stanza and state.format < 3 else ()),
         *new_cluster_checks(request.document, context),
         *starts_alone(state, policy),
     )

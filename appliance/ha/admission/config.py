@@ -12,7 +12,6 @@ from appliance.cluster.commands import (
 from appliance.cluster.config import ELECTION_MAX_S, Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.declared.commands import DeclareDrops
-from appliance.cluster.declared.policy import absent_keys
 from appliance.cluster.defaults import REPLICATION_PLACES
 from appliance.cluster.records import Right
 from appliance.cluster.redaction import is_redacted
@@ -165,13 +164,6 @@ def _right_checks(before: Policy, policy: Policy, right: Right) -> tuple[Check, 
         detail = f"a change of {changed} needs the scope {Right.ADMIN}; {right} may change only tuning settings"
         return (Check("access.right", "", False, detail),)
     return (Check("access.right", "", True, "no privileged setting is changed"),)
-
-
-def absent_checks(policy: Policy) -> tuple[Check, ...]:
-    """Refuse a restore whose result the primary would drop."""
-    absent = ", ".join(absent_keys({}, policy.databases))
-    detail = f"{absent}: would be dropped again after the restore; remove that entry from the configuration"
-    return (Check("restore.absent", "", False, detail),) if absent else ()
 
 
 def minimums_check(state: ClusterState, policy: Policy, before: Policy | None = None) -> Check:

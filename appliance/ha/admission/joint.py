@@ -6,7 +6,7 @@ from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command
 from appliance.cluster.joint.commands import BeginJoint
 from appliance.cluster.joint.roles import leading_link, peers
-from appliance.cluster.joint.values import SETTLED, SINCE_FORMAT, Joint, JointKind, Standing
+from appliance.cluster.joint.values import SETTLED, Joint, JointKind, Standing
 from appliance.frozen import frozen
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check
@@ -29,9 +29,6 @@ def joint_checks(share: Share, context: RequestContext, code: str, otherwise: st
     state, leader = context.state, leading_link(context.state)
     if leader is not None and not share.relayed:
         yield Check(code, "", False, f"run this in {leader.peer}, which leads the linked clusters{otherwise}")
-        return
-    if state.format < SINCE_FORMAT:
-        yield Check(code, "", False, f"upgrade pg-appliance on every member first{otherwise}")
         return
     if state.citus.removal is not None:
         yield Check("citus.busy", "", False, "a worker group is being removed; see `appliance citus status`")

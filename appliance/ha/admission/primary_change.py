@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 
-from appliance.cluster.commands import Command, Requested, StartUnheld
+from appliance.cluster.commands import Command, StartUnheld
 from appliance.cluster.operations import replaced_by_failover
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
@@ -62,7 +62,7 @@ def target_of(request: requests.Switchover, context: _Known) -> str:
 def _with_slots(context: _Known, checks: tuple[Check, ...]) -> str:
     """Name a target if a candidate lacks logical slots. The election ranks disk space higher, and might choose it."""
     lacking = any(check.code == "candidate.slots" and not check.ok for check in checks)
-    return _best_of(context, checks) if lacking and context.state.format >= Requested.since_format else ""
+    return _best_of(context, checks) if lacking else ""
 
 
 def _zone_checks(zone: str, context: _Known, checks: tuple[Check, ...]) -> tuple[Check, ...]:

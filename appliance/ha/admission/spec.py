@@ -59,13 +59,9 @@ class RequestContext:
 
 @frozen
 class Needs:
-    """The token scope and state format that a request, or one of its options, requires."""
+    """The token scope that a request, or one of its options, requires."""
 
-    scope: Right = Right.OPERATE
-    format: int = 1
-    """An earlier Raft leader might not understand the request, or might ignore the option."""
-    code: str = "format.ahead"
-    """of the refusal in an earlier format"""
+    scope: Right
     option: str = "this request"
     when: Callable[[Any], object] = lambda _: True
     """whether the request uses the option"""
@@ -75,11 +71,6 @@ class Needs:
 
 
 ADMIN = Needs(Right.ADMIN)
-BACKUPS, BACKUPS_3 = Needs(format=2, code="backup.format"), Needs(format=3, code="backup.format")
-BACKUPS_5 = Needs(format=5, code="backup.format")
-LINKS, ZONES = Needs(format=2, code="link.format"), Needs(format=2, code="zone.format")
-MAX_STOP = Needs(format=4).only("--max-stop", lambda request: request.max_stop_s)
-ALLOW_DAMAGE = BACKUPS_3.only("--allow-damage", lambda request: request.allow_damage)
 
 
 @frozen
@@ -103,17 +94,14 @@ class OperationSpec(Generic[R]):
     replayer: Callable[[R, ClusterState, Mapping[str, ReportSeen]], str] = lambda _request, _state, _reports: ""
     """Returns the member that would replay the archive before its promotion, if any (R34)."""
 
-    def unmet(self, request: R, scope: Right, state_format: int) -> Check | None:
-        """Check `needs` and `constraints`. The receiving node does so too, as the Raft leader may be older."""
+    def unmet(self, request: R, scope: Right) -> Check | None:
+        """Check `needs` and `constraints`. The receiving node does so too, so that these refusals need no quorum."""
         needs = [each for each in self.needs if each.when(request)]
         if need := next((each for each in needs if not scope.includes(each.scope)), None):
             detail = f"permission denied: the token has scope {scope}, but {need.option} needs scope {need.scope}"
             return Check("access.right", "", False, detail)
         if invalid := next((message for message, test in self.constraints.items() if test(request)), None):
             return Check("request.invalid", "", False, invalid)
-        if need := next((each for each in reversed(needs) if state_format < each.format), None):
-            detail = f"{need.option} needs state format {need.format}; start and upgrade every member first"
-            return Check(need.code, "", False, detail)
         return None
 
     def conflicts_of(self, request: R, context: RequestContext) -> Conflicts | None:
@@ -121,7 +109,7 @@ class OperationSpec(Generic[R]):
 
     def admit(self, request: R, context: RequestContext) -> tuple[Check, ...]:
         """Check the declared needs, then run the request's own checks, then check the declared conflicts."""
-        if (unmet := self.unmet(request, context.right, context.state.format)) is not None:
+        if (unmet := self.unmet(request, context.right)) is not None:
             return (unmet,)
         checks = self.checks(request, context)
         declared = self.conflicts_of(request, context) if self.refused_by(checks) is None else None

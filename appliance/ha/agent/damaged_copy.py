@@ -1,6 +1,5 @@
 """A member whose base backup had damaged pages tries the other sources, and then returns to its old data (R12)."""
 
-from appliance.cluster import old_texts
 from appliance.cluster.causes import Failure
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
@@ -46,7 +45,6 @@ def after_failure(
     notes = replace(notes, clone_optional=notes.clone_optional and has_data)
     if notes.way is Way.BACKUP:
         return replace(notes, restores_failed=notes.restores_failed + 1)
-    cause = cause or old_texts.job_failure(error)  # the job of an older release may have been adopted
     if cause is Failure.NO_SPACE:
         if not notes.lacks_space:
             return replace(notes, lacks_space=error)

@@ -6,7 +6,7 @@ clock or keeps state: anything that must outlive a loop iteration is in the clus
 
 from collections.abc import Callable
 
-from appliance.cluster import member_validation
+from appliance.cluster import member_validation, oldest_format
 from appliance.cluster.archive_replay.sources import replayed_timeline
 from appliance.cluster.commands import Announce, Command, Rebuilt
 from appliance.cluster.config import Policy
@@ -153,6 +153,11 @@ def announce(state: ClusterState, seen: Observation, policy: Policy) -> Decision
     )
 
 
+def await_oldest_format(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Start nothing in a state format that the later rules do not know (docs/decisions/0109)."""
+    return None if oldest_format.is_reached(state) else Decision(oldest_format.WAITING)
+
+
 def pledge(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
     """Write the pledge to disk before any other step of an election (R6). `upstream.follow` then stops streaming."""
     election = state.election
@@ -252,6 +257,7 @@ RULES: tuple[Rule, ...] = (
     retire,
     quorum_recovery.mark_kept,
     announce,
+    await_oldest_format,
     restore.install_restored,
     restore.stop_superseded,
     restore.restore_first,

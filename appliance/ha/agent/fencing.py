@@ -133,7 +133,7 @@ def crashed(state: ClusterState, seen: Observation, policy: Policy) -> Decision 
     cause = seen.failed_start.error if seen.failed_start is not None and seen.failed_start.crashed else ""
     reason = f"PostgreSQL ended on {held.node}{cause and f' ({cause})'}"
     if postmaster is None:
-        return _let_go_after(state, held, PrimaryStop(StopCause.CRASH), reason)
+        return _let_go_after(held, PrimaryStop(StopCause.CRASH), reason)
     return Decision(f"{reason}: {HANGS}", (NoteFenced(held.epoch),))
 
 
@@ -180,9 +180,7 @@ def release_after_stop(
 ) -> Decision:
     end, killed = clean_end(state, seen), seen.killed and f"; PostgreSQL was killed because {seen.killed}"
     how = "cleanly" if end else "without a shutdown checkpoint"
-    return _let_go_after(
-        state, held, PrimaryStop(cause, seen.killed), f"{name}: {held.node} stopped {how}{killed}", end
-    )
+    return _let_go_after(held, PrimaryStop(cause, seen.killed), f"{name}: {held.node} stopped {how}{killed}", end)
 
 
 def give_up(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
@@ -215,12 +213,8 @@ def may_go_on(state: ClusterState, seen: Observation, policy: Policy) -> bool:
     return not (seen.successors and (lossless or policy.start_timeout_set))
 
 
-def _let_go_after(
-    state: ClusterState, held: Appointment, how: PrimaryStop, reason: str, end: Position | None = None
-) -> Decision:
-    """Act as `let_go`, and record how the primary stopped. Before format 5, `old_texts` reads that from the reason."""
-    if state.format < ReleaseWithCause.since_format:
-        return let_go(held, reason, end)
+def _let_go_after(held: Appointment, how: PrimaryStop, reason: str, end: Position | None = None) -> Decision:
+    """Act as `let_go`, and record how the primary stopped."""
     release = ReleaseWithCause(held.epoch, held.node, reason, end, stop=how)
     return Decision(reason, (NoteFenced(held.epoch), Propose(release)))
 

@@ -27,8 +27,6 @@ def cast_vote(state: ClusterState, seen: Observation) -> Vote | None:
         return None
     if seen.directory.kind is not DirectoryKind.CLUSTER or not same_cluster(state, seen) or needs_rebuild(state, seen):
         return None
-    if state.format < 2 and not_promotable(seen):
-        return None  # a Raft leader that runs 0.1.0 would elect it
     position = _final_position(state, seen)
     return None if position is None else Vote(election.number, seen.me.name, seen.directory.incarnation, position)
 

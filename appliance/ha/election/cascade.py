@@ -8,7 +8,6 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import confirms
 from appliance.cluster.values import Member, NodeRole
 from appliance.cluster.zones.members import members_in, primary_zone, zone_of
-from appliance.cluster.zones.values import SINCE_FORMAT
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.model.storage import stalled_s
 
@@ -35,7 +34,7 @@ def zone_relay(state: ClusterState, reports: Mapping[str, ReportSeen], policy: P
     itself and comes first in one fixed order, so no cycle forms.
     """
     member = state.members.get(name)
-    if member is None or state.format < SINCE_FORMAT or _replicate_from(state, name) or member.nostream:
+    if member is None or _replicate_from(state, name) or member.nostream:
         return ""
     if confirms(member) and _wants_standbys(state, policy):
         return ""

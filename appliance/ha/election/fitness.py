@@ -12,8 +12,6 @@ from appliance.ha.model.storage import NO_ROOM, level
 
 GATE_LIMIT_S = 60.0
 """After this time an unfit winner accepts clients, although a fitter member is still catching up."""
-_SINCE_FORMAT = 3
-"""An earlier Raft leader would not start the switchover."""
 
 
 def faults(seen: ReportSeen | None) -> tuple[Fault, ...]:
@@ -46,6 +44,6 @@ def holds_gate(
     state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, subjects: frozenset[str], elected_s: float
 ) -> bool:
     """Return whether the member with these faults, elected `elected_s` ago, should still reject clients."""
-    if state.format < _SINCE_FORMAT or state.pause is not None or elected_s > GATE_LIMIT_S:
+    if state.pause is not None or elected_s > GATE_LIMIT_S:
         return False
     return bool(fitter(state, reports, policy, subjects))

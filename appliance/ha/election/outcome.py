@@ -28,8 +28,8 @@ def summary(
 ) -> str:
     """Say how the primary changes in the open election, why, and what may be lost.
 
-    The election's reason is included verbatim, because `old_texts` and older releases find a crash in it.
-    It is left out only for a switchover that went as requested, where the primary shut down cleanly.
+    The election's reason is included verbatim. It is left out only for a switchover that went as requested,
+    where the primary shut down cleanly.
     """
     held, election, operation = state.appointment, state.election, state.running_operation()
     assert held is not None

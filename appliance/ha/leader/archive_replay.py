@@ -16,7 +16,7 @@ from appliance.ha.model.situation import Plan, Situation
 from appliance.ha.model.waiting import standstill_s
 
 STANDSTILL_S = 60.0
-"""The member ends a replay that stands still sooner. This is for one that cannot, or runs an older release."""
+"""The member ends a replay that stands still sooner. This is for one that cannot."""
 SILENCE_S = 15.0
 """A node process that restarts within this time continues its replay."""
 _NOTHING_MORE = ", which has no further WAL"
@@ -25,7 +25,7 @@ _NOTHING_MORE = ", which has no further WAL"
 def begin_replay(now: Situation, winner: Vote, votes: tuple[Vote, ...]) -> Plan | None:
     """Return the plan that goes before the winner's appointment, if any."""
     state = now.state
-    if state.format < BeginReplay.since_format or not sources.has_archive(state, now.policy):
+    if not sources.has_archive(state, now.policy):
         return None
     if winner.node in finished_members(state) or _is_skipped(state) or not _may_lose_commits(state, winner, votes):
         return None

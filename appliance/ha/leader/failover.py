@@ -2,7 +2,7 @@
 
 from appliance.cluster import data_loss, elections, synchronous
 from appliance.cluster.causes import StopCause
-from appliance.cluster.commands import Appoint, AppointWithFacts, Depose, OpenElection
+from appliance.cluster.commands import AppointWithFacts, Depose, OpenElection
 from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.sites.roles import yields
 from appliance.cluster.state import ClusterState
@@ -209,7 +209,7 @@ def appoint(now: Situation) -> Plan | None:
     timeline = free_timeline(state, now.reports)
     reason = with_kill(f"{summary}{notes}", previous, facts, choice)
     result = (election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at)
-    command = AppointWithFacts(*result, facts) if state.format >= AppointWithFacts.since_format else Appoint(*result)
+    command = AppointWithFacts(*result, facts)
     return Plan(f"{summary}; election {election.number}: {outcome.tally(state, choice, votes)}{notes}", (command,))
 
 

@@ -8,13 +8,6 @@ from appliance.features.registry import FEATURES
 from appliance.ha.admission import api_tokens, bootstrap, config, maintenance, members, primary_change, restart
 from appliance.ha.admission.spec import (
     ADMIN,
-    ALLOW_DAMAGE,
-    BACKUPS,
-    BACKUPS_5,
-    LINKS,
-    MAX_STOP,
-    ZONES,
-    Needs,
     OperationSpec,
 )
 from appliance.ha.leader import rolling
@@ -28,14 +21,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         bootstrap.bootstrap_checks,
         bootstrap.bootstrap_command,
         conflicts=conflicts.NONE,
-        needs=(
-            LINKS.only("--standby-of", lambda request: request.standby_of),
-            ADMIN.only("--from-backup", lambda request: request.stanza),
-            BACKUPS.only("--from-backup", lambda request: request.stanza),
-            BACKUPS_5.only("--keep-passwords", lambda request: request.keep_passwords),
-            BACKUPS_5.only("--repo-target-time", lambda request: request.repository_time_s),
-            ALLOW_DAMAGE,
-        ),
+        needs=(ADMIN.only("--from-backup", lambda request: request.stanza),),
     ),
     # These two advance in switchover.py, between the rules of the primary election.
     OperationSpec(
@@ -44,7 +30,6 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         primary_change.switchover_command,
         refused_by=refusal,
         conflicts=primary_change.conflicts_of,
-        needs=(ZONES.only("--zone", lambda request: request.zone), MAX_STOP),
         constraints={
             "a scheduled switchover cannot use --allow-slot-loss or --allow-unfit": lambda request: (
                 request.due_unix_s and (request.allow_slot_loss or request.allow_unfit)
@@ -60,7 +45,6 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         refused_by=refusal,
         replayer=primary_change.replayer,
         conflicts=primary_change.conflicts_of,
-        needs=(Needs(format=6).only("--skip-archive", lambda request: request.skip_archive),),
         constraints={
             "skip_archive requires allow_data_loss": lambda request: (
                 request.skip_archive and not request.allow_data_loss
@@ -73,7 +57,6 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         restart.restart_command,
         rolling.RESTART.advance,
         conflicts=restart.restart_conflicts,
-        needs=(MAX_STOP,),
     ),
     OperationSpec(
         requests.Reinit,
@@ -81,10 +64,6 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         restart.reinit_command,
         rolling.REINIT.advance,
         conflicts=restart.reinit_conflicts,
-        needs=(
-            BACKUPS.only("--from backup", lambda request: request.from_backup),
-            Needs(format=4).only("--in-place", lambda request: request.in_place),
-        ),
         constraints={"--delta needs --from backup": lambda request: request.delta and not request.from_backup},
     ),
     OperationSpec(

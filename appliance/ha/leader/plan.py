@@ -6,14 +6,13 @@ log. A member without a report is not known to be down.
 
 import zlib
 
-from appliance.cluster import progress, synchronous
+from appliance.cluster import oldest_format, progress, synchronous
 from appliance.cluster.apply import apply
 from appliance.cluster.archive_replay.commands import EndReplay
 from appliance.cluster.commands import (
     AbandonBootstrap,
     ChangeSync,
     Command,
-    NotePosition,
     NoteProgress,
     NoteStandstill,
     RaiseFormat,
@@ -27,6 +26,7 @@ from appliance.cluster.defects import Defect
 from appliance.cluster.events import whom
 from appliance.cluster.joint.values import WAITING
 from appliance.cluster.records import Operation, OperationKind, Order, Phase
+from appliance.cluster.state import OLDEST_FORMAT
 from appliance.cluster.values import LeaseStatus, Reached, Rest, SyncSet
 from appliance.frozen import replace
 from appliance.ha.admission.primary_change import target_of
@@ -83,6 +83,23 @@ def raise_format(now: Situation) -> Plan | None:
     return Plan(f"all {len(names)} members support state format {min(formats)}", (RaiseFormat(min(formats)),))
 
 
+def reach_oldest_format(now: Situation) -> Plan | None:
+    """Below the oldest format that the rules know, do nothing but raise the format (docs/decisions/0109).
+
+    This does not wait for offline members, so that a cluster can start cold with one member missing.
+    """
+    if oldest_format.is_reached(now.state):
+        return None
+    supported = {name: seen.report.format for name, seen in now.reports.items() if fresh(now, name) is not None}
+    if outdated := oldest_format.outdated_members(now.state, supported):
+        return Plan(f"waiting for {', '.join(outdated)} to be stopped or upgraded")
+    if (agreed := raise_format(now)) is not None:
+        return agreed
+    if now.leader.leading_s <= now.policy.all_heard_after_s:
+        return Plan("waiting for the members' first reports")
+    return Plan(f"all running members support state format {OLDEST_FORMAT}", (RaiseFormat(OLDEST_FORMAT),))
+
+
 def change_sync(now: Situation) -> Plan | None:
     """Keep the synchronous standbys in line with the standbys that are available (R8).
 
@@ -123,11 +140,9 @@ def note_position(now: Situation) -> Plan | None:
     position = reported_position(now)
     if held is None or position is None or now.leader.noted_s < NOTE_EVERY_S or state.lease is not LeaseStatus.HELD:
         return None
-    reached = _advanced(now, held.timeline) if state.format >= progress.SINCE_FORMAT else None
+    reached = _advanced(now, held.timeline)
     if not reached and state.last_known is not None and position <= state.last_known:
         return None
-    if reached is None:
-        return Plan("recording the primary's WAL position", (NotePosition(held.epoch, position, now.primary_heard_at),))
     return Plan(
         "recording the members' WAL positions", (NoteProgress(held.epoch, position, reached, now.primary_heard_at),)
     )
@@ -204,6 +219,7 @@ def relieve(now: Situation) -> Plan | None:
 
 
 RULES: tuple[Rule, ...] = (
+    reach_oldest_format,
     number_recovery,
     take_term,
     lead_site,

@@ -13,7 +13,6 @@ from appliance.cluster.commands import (
     BeginScheduled,
     BeginStep,
     Command,
-    EndStep,
     EndStepWithKill,
     StartOperation,
 )
@@ -283,9 +282,7 @@ def _watch(rollout: Rollout, now: Situation, operation: Operation, step: Step) -
         stopped = operation.kind is OperationKind.RESTART and step.replaces != NOTHING
         killed = seen.report.killed if stopped else ""
         detail = f"{step.member} is back after {waited_s:.1f} s{kill_warning(step.member, killed)}"
-        command = EndStep(operation.id, step.member, now.wall_time, detail)
-        if now.state.format >= EndStepWithKill.since_format:
-            command = EndStepWithKill(operation.id, step.member, now.wall_time, detail, killed)
+        command = EndStepWithKill(operation.id, step.member, now.wall_time, detail, killed)
         return Plan(f"{operation.kind} {operation.id}: {step.member} is back", (command,))
     if seen is not None and (failure := rollout.failure(now, seen.report)):
         return _end(now, operation, Phase.FAILED, failure)
@@ -347,7 +344,7 @@ def _switch_over(now: Situation, operation: Operation, step: Step) -> Plan | Non
         at=now.wall_time,
     )
     if max_stop_s := max_stop_of(operation):
-        command = with_request(now.state, command, name, Switchover(max_stop_s=max_stop_s))
+        command = with_request(command, name, Switchover(max_stop_s=max_stop_s))
     return Plan(f"{operation.kind} {operation.id}: switching over from {step.member}", (command,))
 
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from appliance.cluster import elections
 from appliance.cluster.archive_replay.sources import last_replay
-from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginScheduledTo, Requested
+from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginScheduledTo
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
@@ -124,7 +124,7 @@ def _may_stop(now: Situation, operation: Operation) -> tuple[Phase, str] | None:
         return None
     if step is None or step[0] is Phase.FAILED or operation.kind is OperationKind.FAILOVER:
         return step
-    request = _request(now, operation)
+    request = _request(operation)
     if request.max_stop_s and not checkpointed:
         return (Phase.FAILED, "operation.stop: no checkpoint has completed, so writes may stop longer than --max-stop")
     stop = write_stop_check(request, now, checks)
@@ -155,21 +155,18 @@ def _checks_again(now: Situation, operation: Operation) -> tuple[Check, ...]:
     if operation.kind is OperationKind.FAILOVER:
         loss = operation.allow_data_loss
         return failover_checks(idle, now.reports, now.policy, operation.target, allow_data_loss=loss)
-    request = replace(_request(now, operation), to=operation.target)
+    request = replace(_request(operation), to=operation.target)
     return requested_checks(request, replace(now, state=idle))
 
 
-def _request(now: Situation, operation: Operation) -> Switchover:
-    """Before format 4, the log does not say what the requester of an immediate switchover has accepted."""
-    unknown, to = now.state.format < Requested.since_format and operation.due_unix_s is None, operation.target
-    return request_of(operation, Switchover) or Switchover(
-        to, allow_slot_loss=unknown, allow_unfit=unknown and bool(to)
-    )
+def _request(operation: Operation) -> Switchover:
+    """A switchover that a rule has started may have no stored request."""
+    return request_of(operation, Switchover) or Switchover(operation.target)
 
 
 def begin_due(now: Situation, operation: Operation, epoch: int) -> tuple[Check | None, BeginScheduled]:
     """Return the check that a scheduled switchover fails, if any, and the command that starts it."""
-    request, begin = _request(now, operation), (operation.id, epoch, now.wall_time)
+    request, begin = _request(operation), (operation.id, epoch, now.wall_time)
     target = target_of(request, now)
     command = BeginScheduled(*begin) if target == operation.target else BeginScheduledTo(*begin, target=target)
     return refusal(requested_checks(request, now)), command

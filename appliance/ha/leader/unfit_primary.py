@@ -33,5 +33,5 @@ def leave_unfit_primary(now: Situation) -> Plan | None:
             name = f"{series}{held.epoch}-{len(mine) + 1}"
             why = f"{held.node} is unfit ({health.faults[0].code})"
             start = StartOperation(name, OperationKind.SWITCHOVER, "appliance", why, target, held.epoch, now.wall_time)
-            return Plan(why, (with_request(state, start, name, request),))
+            return Plan(why, (with_request(start, name, request),))
     return None

@@ -114,10 +114,9 @@ def _prepare(now: Situation, upgrade: Upgrade) -> Plan | None:
 
 
 def _begin_stop(now: Situation, upgrade: Upgrade) -> Plan | None:
-    """Wait for the members' checkpoints. Releases before 0.4.0 run theirs in the step, and report no config_version."""
+    """Wait for the members' checkpoints."""
     reports = (now.reports[member.name].report for member in data_members(now.state))
-    due = (each for each in reports if each.config_version is not None)
-    checkpointed = all(each.checkpointed_operation == upgrade.operation for each in due)
+    checkpointed = all(each.checkpointed_operation == upgrade.operation for each in reports)
     if not checkpointed and _stalled_s(now, upgrade) <= _BETWEEN_STEPS_S:
         return None
     plan, (stops_s, _) = upgrade.plan, shutdowns_s(now.state, now.reports)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from appliance.cluster import data_loss
 from appliance.cluster.archive_replay import sources
-from appliance.cluster.archive_replay.values import SINCE_FORMAT, ArchiveEnd, ArchiveReplay
+from appliance.cluster.archive_replay.values import ArchiveEnd, ArchiveReplay
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
@@ -30,10 +30,6 @@ class ArchiveSearched:
     found: ArchiveEnd
 
 
-def can_replay(state: ClusterState, policy: Policy) -> bool:
-    return state.format >= SINCE_FORMAT and sources.has_archive(state, policy)
-
-
 def archive_checks(state: ClusterState, policy: Policy, member: str, found: ArchiveEnd | None) -> Iterator[Check]:
     """None of these checks refuses a request. `found` is None if the archive was not searched."""
     if not sources.has_archive(state, policy):
@@ -42,9 +38,6 @@ def archive_checks(state: ClusterState, policy: Policy, member: str, found: Arch
         elif policy.archives:
             remedy = "set postgresql.recovery_conf.restore_command first"
             yield not_verified(_CODE, "", f"the archive may have more WAL, but cannot be read; {remedy}")
-    elif state.format < SINCE_FORMAT:
-        remedy = "compare with `appliance restore --latest --dry-run`"
-        yield not_verified(_CODE, "", f"the archive is not replayed before state format {SINCE_FORMAT}; {remedy}")
     elif found is not None:
         yield from (not_verified(_CODE, "", problem) for problem in found.problems)
         if found.position is not None:

@@ -102,7 +102,7 @@ class GroupView:
     removal: str = ""
     """draining, cancelling or unlinking"""
     application_health: str = "unknown"
-    """the group's verdict about its sessions and data; a group before 0.6.0 sends none"""
+    """the group's verdict about its sessions and data"""
     application_code: str = ""
     application_problem: str = ""
     """both from its most severe finding about them"""

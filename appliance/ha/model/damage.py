@@ -1,4 +1,4 @@
-"""How messages about damage or a full disk begin. Releases up to 0.4.0 recognize the cause by these words."""
+"""How messages about damage or a full disk begin."""
 
 DAMAGED_PAGES = "the source has damaged pages"
 NEEDS_SPACE = "the base backup needs"

@@ -1,6 +1,6 @@
 """Judge a standby's lag by time: how old its data are, and how long it needs to catch up.
 
-A standby that reports no measurement, such as one before 0.4.0, is judged by bytes.
+A standby that reports no measurement is judged by bytes.
 """
 
 import math

@@ -91,13 +91,12 @@ class Progress:
     fault: str = ""
     """a fault of the fittest member that may become primary (R28)"""
     stanza: str = ""
-    """empty without backups, and before state format 3"""
+    """empty without backups"""
     archived: Archived | None = None
     """the primary's statement about that stanza (R18)"""
     windows: tuple[Window, ...] = ()
     """its newest recovery windows"""
     slots: SiteSlots | None = None
-    """None before state format 3"""
     outdated: bool = False
     """its primary or standby leader has reported no position, and may be far beyond `position`"""
     replay_bytes_per_s: int = 0
@@ -105,7 +104,6 @@ class Progress:
     slow_replay: str = ""
     """its backlog, if that would delay a switchover"""
     kept: Kept | None = None
-    """None: its release is older than 0.5.0"""
 
     @property
     def furthest(self) -> Position | None:

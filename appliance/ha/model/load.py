@@ -26,7 +26,7 @@ class Load:
     blind_spots: tuple[Alert, ...] = ()
     """the settings that keep a finding from being checked, for `doctor`"""
     cores: int | None = None
-    """of the host, within the node's CPU quota; None from releases before 0.6.0"""
+    """of the host, within the node's CPU quota"""
     remembered: tuple[Alert, ...] = ()
     """on a standby, those of the primary's alerts whose cause outlives the primary"""
     unmatched_exemptions: tuple[str, ...] = ()

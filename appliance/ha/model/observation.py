@@ -108,7 +108,7 @@ class Durability:
     impersonated: frozenset[str] = frozenset()
     """members under whose name another client keeps connecting"""
     blocked: bool = False
-    """its commits get no confirmation; releases before 0.5.0 do not report this"""
+    """its commits get no confirmation"""
 
 
 @frozen
@@ -394,7 +394,7 @@ class PlaceSeen:
     recent_s: float = 0.0
     """the wait of the last slow write, for some seconds after it has ended"""
     compresses: bool = False
-    """files may take less space than their size; never set before 0.5.0"""
+    """files may take less space than their size"""
 
     @property
     def waited_s(self) -> float:
@@ -428,7 +428,7 @@ class StorageSeen:
     """the directory in which a new file hangs or fails; otherwise the fullest tablespace on another file system"""
     logins: FailedLogins | None = None
     state: PlaceSeen | None = None
-    """the node's state directory; None: in the file system of the data directory, or its release is older than 0.5.0"""
+    """the node's state directory; None: in the file system of the data directory"""
     journal: PlaceSeen | None = None
     """the directory of the Raft journal; None: in the file system of the state directory"""
 

@@ -66,8 +66,6 @@ class Protection:
     """None: any value that the operator has set counts as the choice"""
     change: Callable[[Subject], str] = lambda _: ""
     """how the default can affect the clients of a cluster of release 0.6.0; empty if it cannot"""
-    key_since: int = 1
-    """the first state format in which the key can be set, so that an upgrade can ask for it"""
     per_host: bool = False
     in_node_yml: bool = False
     only_doctor: bool = False
@@ -170,7 +168,6 @@ PROTECTIONS = (
         fix=f"run `{BUILD}` on {{member}} as root",
         is_off=lambda s: s.policy.commit_wait == "off",
         change=_if(lambda s: s.is_synchronous, "a cancel no longer ends a commit's wait for its standby"),
-        key_since=4,
         per_host=True,
     ),
     Protection(
@@ -268,7 +265,6 @@ PROTECTIONS = (
             lambda s: any(member.api_url.startswith("https:") for member in s.state.members.values()),
             "the HTTP API accepts only the members' own certificates",
         ),
-        key_since=5,
     ),
     Protection(
         "backup.enabled",
@@ -319,7 +315,7 @@ def upgrade_choices(cluster: Subject, hosts: Iterable[Host]) -> Iterator[Check]:
     if cluster.state.format >= SAFE_DEFAULTS_SINCE:
         return
     for protection, subject in _each(cluster, hosts):
-        if cluster.state.format < protection.key_since or subject.has_set(protection.key):
+        if subject.has_set(protection.key):
             continue
         if change := protection.change(subject):
             accept = _setting(protection, subject, protection.on)

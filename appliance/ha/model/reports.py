@@ -68,7 +68,7 @@ class CertificateSeen:
     trusts: tuple[str, ...] = ()
     """the CAs that this node trusts"""
     fault: CertificateFault | None = None
-    """None: there is no problem, or its release is older than 0.5.0"""
+    """None: there is no problem"""
 
 
 @frozen
@@ -277,9 +277,9 @@ class Report:
     unarchived: Statistic[Backlog | None] = None
     """of a primary: the complete segments that wait for the archiver"""
     lag: Statistic[Lag | None] = None
-    """None: it is not a standby that answers SQL, or its release is older than 0.4.0"""
+    """None: it is not a standby that answers SQL"""
     activity: Statistic[Activity | None] = None
-    """None: its PostgreSQL has no such work, or its release is older than 0.4.0"""
+    """None: its PostgreSQL has no such work"""
     stop_estimate: Statistic[StopEstimate | None] = None
     killed: Ordinary[str] = ""
     """why the node cut the last planned shutdown of its PostgreSQL short; kept until the next shutdown begins"""
@@ -288,7 +288,7 @@ class Report:
     killed_after: Ordinary[Position | None] = None
     """the shutdown checkpoint, if it was written before that"""
     holds_clients: Ordinary[bool] = False
-    """`gate` is closed only until all Citus groups are ready; never set before 0.5.0"""
+    """`gate` is closed only until all Citus groups are ready"""
     copy_bytes: Statistic[int | None] = None
     """the size of its data without WAL and tablespaces; None: unknown"""
     commit_wait: Urgent[CommitWait | None] = None
@@ -297,9 +297,8 @@ class Report:
     """None: its release is older than 0.7.0"""
     routers: Statistic[RoutersSeen | None] = None
     session_module: Urgent[SessionModuleSeen | None] = None
-    """None: its PostgreSQL has not answered yet, or its release is older than 0.5.0"""
+    """None: its PostgreSQL has not answered yet"""
     file_reload: Ordinary[FileReload | None] = None
-    """None: its release is older than 0.6.0"""
     pooled_clients: Statistic[PooledClients | None] = None
     """None: its session module does not pin, or was not read"""
     full_pools: Statistic[tuple[FullPool, ...]] = ()
@@ -308,7 +307,7 @@ class Report:
     pooler_limit: Ordinary[str] = ""
     """why its own PgBouncer gives each client its own server connection"""
     pooler_hba: Ordinary[PoolerHba | None] = None
-    """None: it has no PgBouncer, or its release is older than 0.7.0"""
+    """None: it has no PgBouncer"""
     pooler_closed: Ordinary[str] = ""
     """why its own PgBouncer refuses all clients instead of serving them unprotected"""
     server_certificate: Ordinary[ServerCertificateSeen | None] = None
@@ -319,7 +318,6 @@ class Report:
     searches_archive: Ordinary[bool] = False
     """it is looking for the end of the archive, in steps that each have a timeout (R34)"""
     stalls: Statistic[Stalls | None] = None
-    """None: its release is older than 0.6.0"""
 
     @property
     def replay_backlog_bytes(self) -> int:
@@ -371,13 +369,8 @@ def of_generation(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Map
 
 
 def lacks_config(state: ClusterState, report: Report) -> bool:
-    """Return whether a running PostgreSQL is not known to have loaded the current cluster configuration.
-
-    Releases before 0.4.0 report only the version that their node process has.
-    """
-    if report.config_version is None:
-        return report.running and 0 < report.vitals.config_version < state.config.version
-    return report.running and report.config_version < state.config.version
+    """Return whether a running PostgreSQL is not known to have loaded the current cluster configuration."""
+    return report.running and (report.config_version or 0) < state.config.version
 
 
 def loading_config(state: ClusterState, reports: Mapping[str, ReportSeen]) -> bool:

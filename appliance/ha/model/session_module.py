@@ -12,7 +12,7 @@ class SessionModuleSeen:
     problem: str = ""
     """why the next start cannot load the module, although the configuration asks for it"""
     revision: int = 0
-    """of the loaded module; 0 if there is none, or if the member runs 0.5.0"""
+    """of the loaded module; 0 if there is none, or if it is that of 0.5.0"""
 
     @property
     def pins(self) -> bool:

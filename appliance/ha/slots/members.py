@@ -2,8 +2,6 @@
 
 from collections.abc import Iterator, Mapping
 
-from appliance.cluster.sites.values import FACTS_SINCE_FORMAT
-from appliance.cluster.slots.values import SINCE_FORMAT
 from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent, parted_at
@@ -21,13 +19,8 @@ STANDBY_DECODING = 16
 def is_enabled(state: ClusterState) -> bool:
     """An adoption that can still be undone must leave no copies to the old manager. Slots stay at their source,
     unless that is a linked site. Their copies are dropped when the link ends."""
-    copies = state.format >= FACTS_SINCE_FORMAT and state.logical_slots.adoptions > 0
-    return (
-        state.initialised
-        and state.format >= SINCE_FORMAT
-        and state.adoption is None
-        and (state.standby is None or copies)
-    )
+    copies = state.logical_slots.adoptions > 0
+    return state.initialised and state.adoption is None and (state.standby is None or copies)
 
 
 def keeps_copies(state: ClusterState, name: str, major: int) -> bool:

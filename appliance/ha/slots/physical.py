@@ -140,10 +140,7 @@ def _wanted(state: ClusterState, seen: Observation, policy: Policy) -> frozenset
     here = [m for m in others if seen.away.get(m.name, 0.0) <= policy.member_slots_ttl_s and m.name != diverged]
     if seen.instance.in_recovery and me(state, seen).nofailover and state.standby_leader != seen.me.name:
         return frozenset(slot_name(m.name) for m in here if m.tags.get("replicatefrom") == seen.me.name)
-    # A node that only knows format 1 would never drop this slot.
-    archive = (
-        (ARCHIVE_SLOT,) if seen.keeps_unarchived and state.format >= 2 and may_complete_archive(state, seen) else ()
-    )
+    archive = (ARCHIVE_SLOT,) if seen.keeps_unarchived and may_complete_archive(state, seen) else ()
     site = (SITE_SLOT, FEEDBACK_SLOT) if serves_feedback(state) else (SITE_SLOT,) if state.site is not None else ()
     return frozenset((*(slot_name(m.name) for m in here), *policy.slots, *archive, *site))
 

@@ -2,7 +2,6 @@
 
 from appliance.cluster.links.values import LinkKind
 from appliance.cluster.sites.roles import follows, link_of
-from appliance.cluster.sites.values import FACTS_SINCE_FORMAT
 from appliance.cluster.slots.lost import is_lost
 from appliance.cluster.standby.values import Source
 from appliance.cluster.state import ClusterState
@@ -21,8 +20,7 @@ def other_site(state: ClusterState, linked: Linked) -> SiteSlots | None:
 
 
 def serves_feedback(state: ClusterState) -> bool:
-    linked = state.site is not None and state.format >= FACTS_SINCE_FORMAT
-    return linked and not follows(state) and bool(state.logical_slots.kept)
+    return state.site is not None and not follows(state) and bool(state.logical_slots.kept)
 
 
 def with_feedback(state: ClusterState, source: Source) -> Source:

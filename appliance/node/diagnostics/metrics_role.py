@@ -24,7 +24,7 @@ class MetricsRole:
             raise PostgresError("this cluster has no primary")
         answer = self._cluster.fetch(primary, PrepareMetrics(database), LIMIT_S)
         if isinstance(answer, Unanswered):
-            raise PostgresError(f"the primary {primary} must be reachable and run 0.5.0 or newer: {answer.reason}")
+            raise PostgresError(f"the primary {primary} is unreachable: {answer.reason}")
         if answer:
             raise PostgresError(answer.decode(errors="replace"))
 

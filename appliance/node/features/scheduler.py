@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from typing import Any
 
+from appliance.cluster import oldest_format
 from appliance.cluster.state import ClusterState
 from appliance.features.declaration import Feature
 from appliance.features.registry import FEATURES
@@ -30,6 +31,8 @@ class Scheduler:
             self._by_served |= dict.fromkeys(feature.serves, runner)
 
     def step(self, snapshot: NodeSnapshot) -> None:
+        if not oldest_format.is_reached(snapshot.state):
+            return
         uptime_s = boottime_s() - self._began_s
         for runner in self._runners.values():
             runner.step(snapshot, uptime_s)

@@ -110,7 +110,7 @@ class DirectoryBuilder:
         spec = self._clone(state, self._connections.conninfo(state, source), database, keep_present=keep_present)
         record = LostRecord(loss.operation, loss.fork) if loss is not None and loss.fork is not None else None
         slot = slot_name(self._config.name) if source == state.leader else ""
-        spec = replace(spec, consented=has_consent(state, self._config.name), asks_again=True)
+        spec = replace(spec, consented=has_consent(state, self._config.name))
         if source != SOURCE:  # a standby cluster checks its source when it chooses a host
             spec = replace(spec, system_identifier=state.system_identifier)
         self._begin_copy(state, source, replace(spec, slot=slot, lost=record, usable=usable, in_place=in_place))

@@ -5,13 +5,13 @@ from collections.abc import Callable, Mapping
 from concurrent.futures import Future
 from typing import Protocol
 
+from appliance.cluster import oldest_format
 from appliance.cluster.apply import refusal_of
+from appliance.cluster.archive_replay import sources
 from appliance.cluster.archive_replay.values import ArchiveEnd
-from appliance.cluster.backup.values import SINCE_FORMAT as BACKUPS_SINCE_FORMAT
 from appliance.cluster.codec import encode_command
-from appliance.cluster.commands import Command, Requested, RevokeToken
+from appliance.cluster.commands import Command, RevokeToken
 from appliance.cluster.config import ELECTION_MAX_S, read_policy
-from appliance.cluster.config_formats import needing_format
 from appliance.cluster.defects import COMMAND_FAILED, Defect
 from appliance.cluster.receipts import RECEIPTS_KEPT
 from appliance.cluster.records import Order
@@ -28,7 +28,7 @@ from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import Prospect, after_replay, prospect
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model import requests
-from appliance.ha.model.archive_search import SEARCH_LIMIT_S, ArchiveSearched, SearchArchive, can_replay
+from appliance.ha.model.archive_search import SEARCH_LIMIT_S, ArchiveSearched, SearchArchive
 from appliance.ha.model.checks import Check
 from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, ReportSeen, loading_config
@@ -50,6 +50,7 @@ LEAVE_LIMIT_S = 4.0
 HEAR_LIMIT_S = FRESH_S + 0.2
 """wait for a member that is connected but hung, or has just stopped; healthy members report within 0.1 s"""
 HEAR_LOOK_S = 0.05
+FORMAT_LIMIT_S = 4.0
 POSITION_LIMIT_S = 1.0
 """wait for the WAL position of a member whose PostgreSQL is too busy to answer one poll"""
 
@@ -94,6 +95,8 @@ class RequestHandler:
 
     def handle(self, request: OperatorRequest) -> OperatorAnswer:
         """Answer accepted, refused (with all checks), unknown or no_quorum. Read the state after a barrier (R2)."""
+        if not self._await_oldest_format():
+            return OperatorAnswer("refused", request.id, "format.ahead", oldest_format.WAITING, "try again")
         term = self._replica.view().term
         barrier = self._replica.barrier(BARRIER_LIMIT_S).result()
         if not isinstance(barrier, Applied):
@@ -101,7 +104,7 @@ class RequestHandler:
                 "no_quorum", request.id, "quorum.none", f"the Raft leader has no quorum: {barrier.reason}"
             )
         state = self._replica.view().state
-        if not request.digest and state.format >= Requested.since_format:
+        if not request.digest:
             request = replace(request, digest=digest_of(request.wish, request.reason))
         if (known := self._repeats.answer(state, request)) is not None:
             return self._left(request, known)
@@ -111,6 +114,15 @@ class RequestHandler:
             return self._failed(request, error)
         answer = (service.relay(request) if service is not None else None) or self._handle(request, term)
         return self._repeats.conclude(self._replica.view().state, request, answer)
+
+    def _await_oldest_format(self) -> bool:
+        """A Raft leader raises the format as soon as it has heard the members, so this is brief."""
+        until_s = time.monotonic() + FORMAT_LIMIT_S
+        while not oldest_format.is_reached(self._replica.view().state):
+            if time.monotonic() > until_s:
+                return False
+            time.sleep(HEAR_LOOK_S)
+        return True
 
     def _failed(self, request: OperatorRequest, error: Exception) -> OperatorAnswer:
         self._on_defect(defect := Defect(f"the checks of {request.wish.kind}", error))
@@ -143,7 +155,7 @@ class RequestHandler:
             case requests.Remove() if never_announced(wish.member, context):
                 return self._drop(context.state, request, wish, checks)
         assert spec.to_command is not None
-        command = with_request(context.state, spec.to_command(wish, context), request.id, request.wish, request.digest)
+        command = with_request(spec.to_command(wish, context), request.id, request.wish, request.digest)
         return self._left(request, self._propose(command, request, checks))
 
     def _checked(self, wish: requests.Request, context: RequestContext) -> tuple[requests.Request, tuple[Check, ...]]:
@@ -237,12 +249,11 @@ class RequestHandler:
             ended = isinstance(wish, requests.Remove) and wish.member in heard - up
             # A bootstrap is validated against all connected nodes, which may have only just started.
             awaited = up if isinstance(wish, requests.Bootstrap) else up & known
-            # Backups and some settings need the state format, which is raised after the last member's first report.
-            early = isinstance(wish, requests.Bootstrap) and (wish.reads_repository or needing_format(wish.document, 2))
-            early = early and self._replica.view().state.format < BACKUPS_SINCE_FORMAT
+            early = False
+            # The defaults of a new cluster depend on its format, which is raised after the last member's first report.
             if isinstance(wish, requests.Bootstrap) and status.members.names <= heard:
                 supported = min(seen.report.format for seen in self._reports().values())
-                early = early or self._replica.view().state.format < supported
+                early = self._replica.view().state.format < supported
             if wish.kind in {"restart", "reload"}:  # the members and their order depend on the pending parameters
                 early = loading_config(self._replica.view().state, self._reports())
             if not (ended or early or awaited - (heard & known)):
@@ -253,7 +264,7 @@ class RequestHandler:
         """Ask the member that would replay the archive how far it would get (R34)."""
         state = self._replica.view().state
         member = spec_of(wish.kind).replayer(wish, state, self._reports())
-        if member not in state.members or not can_replay(state, read_policy(state.config.document)):
+        if member not in state.members or not sources.has_archive(state, read_policy(state.config.document)):
             return None
         answer = ClusterAccess(self._replica).ask(member, SearchArchive(), SEARCH_LIMIT_S)
         if isinstance(answer, ArchiveSearched):

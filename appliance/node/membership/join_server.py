@@ -18,7 +18,7 @@ from appliance.cluster.access.values import MemberKey
 from appliance.cluster.addresses import is_reachable
 from appliance.cluster.api_tokens import digest
 from appliance.cluster.codec import encode_command
-from appliance.cluster.commands import InviteMember, IssueToken, UseToken
+from appliance.cluster.commands import InviteMember, UseToken
 from appliance.cluster.config import stored_policy
 from appliance.cluster.records import JoinToken, Order
 from appliance.cluster.refusal import Refusal
@@ -79,9 +79,8 @@ class JoinServer:
         """Create a join token for one node. Its secret is returned once and never stored."""
         secret, identity, now_s = secrets.token_urlsafe(24), secrets.token_hex(4), wall_s()
         expires_s = now_s + request.valid_for_s
-        command = IssueToken(JoinToken(identity, digest(secret), request.member, request.role, expires_s), now_s)
-        if self._replica.view().state.format >= InviteMember.since_format:
-            command = InviteMember(command.token, now_s, Order(request.requester, at=wall_time()))
+        token = JoinToken(identity, digest(secret), request.member, request.role, expires_s)
+        command = InviteMember(token, now_s, Order(request.requester, at=wall_time()))
         # The new node asks the members in this order, and a witness lacks most settings that it should take over.
         witnesses = {m.name for m in self._replica.view().state.members.values() if m.role is NodeRole.WITNESS}
         ordered = sorted(self._replica.status().members.all, key=lambda member: member.name in witnesses)
@@ -190,7 +189,7 @@ class JoinServer:
         state = self._replica.view().state
         bound = state.access.keys.get(asked.member)
         is_bound = bound is not None and bound.key == asked.key
-        return self._config.tls is not None and state.format >= BindKey.since_format and not is_bound
+        return self._config.tls is not None and not is_bound
 
     def _bind_key(self, asked: Admit) -> None:
         if not self._binds_key(asked):

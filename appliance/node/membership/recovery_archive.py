@@ -4,12 +4,13 @@ from concurrent.futures import ProcessPoolExecutor
 from multiprocessing import get_context
 
 from appliance.cluster.apply import apply
+from appliance.cluster.archive_replay import sources
 from appliance.cluster.archive_replay.values import ArchiveEnd
 from appliance.cluster.commands import Recovered
 from appliance.cluster.config import read_policy
 from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
-from appliance.ha.model.archive_search import archive_checks, can_replay
+from appliance.ha.model.archive_search import archive_checks
 from appliance.ha.model.checks import Check
 from appliance.node.instance.archive_search import search_archives
 from appliance.node.runtime.privileges import PrivilegeError, drop
@@ -28,11 +29,11 @@ def search_for_recovery(config: NodeConfig, *, keeps_data: bool) -> tuple[Archiv
     state = apply(before, Recovered(before.recovery.number + 1, {})).state
     policy = read_policy(state.config.document)
     found = None
-    if can_replay(state, policy) and keeps_data:
+    if sources.has_archive(state, policy) and keeps_data:
         # The command may run as root, but the archive is read as the node's user.
         with ProcessPoolExecutor(1, get_context("fork")) as child:
             found = child.submit(_search, config, state).result()
-    elif can_replay(state, policy):
+    elif sources.has_archive(state, policy):
         found = ArchiveEnd(problems=("this host cannot search the archive; the next primary replays it first",))
     return found, tuple(archive_checks(state, policy, config.name, found))
 

@@ -65,7 +65,7 @@ class SessionDrain:
         """Start or continue the drain, and return whether PostgreSQL may stop.
 
         `paused` means that the routers and the members' PgBouncers have confirmed their pause, or are past their time.
-        That alone is not enough: a router of 0.5.0 confirms without waiting for its sessions.
+        That alone is not enough: the sessions on the server may still be at work.
         """
         if (stop := self._stop_in(state)) != self._stop:
             self._end()

@@ -64,9 +64,8 @@ class Router:
             vip.hold(now_s, targets.replica_address_s(present, vip.address))
         self._ending = shown.report.ending
         self._follow_stops(shown.state)
-        # A member of an earlier release does not report its PgBouncer.
         heard = present.heard().items()
-        self._heard = tuple(name for name, seen in heard if seen.report.has_pooler or self._pooler is not None)
+        self._heard = tuple(name for name, seen in heard if seen.report.has_pooler)
         if self._pooler is not None:
             self._pooler.system_identifier = shown.state.system_identifier or None
             self._pooler.hba = shown.policy.hba_of(in_recovery=False)

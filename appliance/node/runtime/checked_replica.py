@@ -23,7 +23,6 @@ from appliance.node.runtime.clock import boottime_s
 from raft import Machine, Outcome, PeerUnreachable, Refused, Replica, ReplicaConfig, RequestTimeout
 
 QUESTION = b'{"type":"SyncJournalDisk","body":{}}'
-"""Releases before 0.6.0 answer with an error."""
 SYNCED = b"synced"
 WAITING = b"waiting"
 _ANSWER_WAIT_S = 0.05

@@ -108,7 +108,7 @@ class PausePooler:
 
 @frozen
 class PauseForRestart:
-    """The same for a restart in place. Releases before 0.3.0 reject it: they would resume only in the next epoch."""
+    """The same for a restart in place."""
 
     epoch: int
     postmaster_start: str
@@ -116,7 +116,7 @@ class PauseForRestart:
 
 @frozen
 class CloseBackends:
-    """Names the backends of a PgBouncer that is about to stop. Releases before 0.6.0 reject it."""
+    """Names the backends of a PgBouncer that is about to stop."""
 
     pids: tuple[int, ...]
 
@@ -175,7 +175,7 @@ class Join:
     has_certificate: bool = False
     """it has a valid one for this key, so it can join although no member has the CA key"""
     role: str = ""
-    """the role in its node.yml; empty if it has no such file yet, or before 0.6.0"""
+    """the role in its node.yml; empty if it has no such file yet"""
     host: Host | None = None
     """its part of the protections; None before 0.7.0"""
 
@@ -187,8 +187,8 @@ class Joined:
     role: NodeRole
     certificate: str
     ca: str
-    settings: Mapping[str, Mapping[str, object]] | None = None
-    """sections for the new node.yml; None from a release before 0.3.0"""
+    settings: Mapping[str, Mapping[str, object]]
+    """sections for the new node.yml"""
     complete: bool = False
     """false if sections may be missing, as when a witness answers a node with PostgreSQL"""
 

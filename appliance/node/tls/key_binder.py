@@ -6,8 +6,9 @@ from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
+from appliance.cluster import oldest_format
 from appliance.cluster.access.commands import BindKey
-from appliance.cluster.access.values import SINCE_FORMAT, MemberKey
+from appliance.cluster.access.values import MemberKey
 from appliance.cluster.apply import apply
 from appliance.cluster.codec import encode_command
 from appliance.cluster.state import ClusterState
@@ -51,7 +52,7 @@ class KeyBinder:
 
     def step(self) -> None:
         state = self._replica.view().state
-        if state.format < SINCE_FORMAT or not state.initialised:  # before the bootstrap, no join token is needed
+        if not oldest_format.is_reached(state) or not state.initialised:  # before the bootstrap, no token is needed
             return
         if self._identity is None:
             self._identity = Identity(self._config.raft.dir)

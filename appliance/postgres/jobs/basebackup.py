@@ -248,7 +248,7 @@ def _make_room(spec: Clone, sizes: Mapping[str, int], source: Source, placement:
         _prove_copy(spec, surplus, source, placement, progress)
     elif problem := _shortage(spec, sizes, placement, surplus):
         raise PostgresError(problem, cause=Failure.NO_SPACE)
-    if in_place and spec.asks_again and not spec.consented:
+    if in_place and not spec.consented:
         await_permission(progress)
     _give_up(spec, surplus, data_dir)
 

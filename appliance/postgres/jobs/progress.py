@@ -44,7 +44,7 @@ def read_told(path: Path) -> ProgressRecord:
 
 
 def note_file(path: Path) -> Path:
-    """The note has its own file, because a 0.1.0 node process takes a record with an unknown field for a failure."""
+    """The note has its own file beside the record."""
     return path.with_suffix(".note")
 
 

@@ -80,8 +80,7 @@ def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = la
     data_dir = spec.data_dir.resolve()
     control = _check_target(spec, data_dir)
     check_parkable(data_dir)
-    was_killed = control.state is ControlState.IN_ARCHIVE_RECOVERY
-    if was_killed or (control.state is ControlState.SHUT_DOWN_IN_RECOVERY and spec.may_start_server):
+    if control.state in {ControlState.IN_ARCHIVE_RECOVERY, ControlState.SHUT_DOWN_IN_RECOVERY}:
         read_source(spec.source_database)  # an attempt without a source must stay cheap
         progress.phase("finishing the standby's recovery")
         finish_recovery(spec.binaries, data_dir, control)

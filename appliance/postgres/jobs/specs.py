@@ -5,7 +5,7 @@ Jobs do not write settings. The node does that before every start, regardless of
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, fields
 from pathlib import Path
 from typing import Any, get_args
 
@@ -81,8 +81,6 @@ class Clone:
     """Remove the current directory first, if the copy then fits (R12a)."""
     consented: bool = False
     """An operator has given up the current directory, so it may be removed without a trial of the copy."""
-    asks_again: bool = False
-    """After that trial, wait for the node's permission. A node process before 0.5.0 would not answer."""
     system_identifier: str = ""
     """Refuse a source that has another one; empty to accept any."""
 
@@ -101,8 +99,6 @@ class Rewind:
     """The data directory ID, written once the directory is a standby's again (R13)."""
     restore_command: str = ""
     """Fetches WAL that this member or the source no longer has. It exits with code 1 for a missing file."""
-    may_start_server: bool = True
-    """A node process before 0.4.0 kills a job's postmaster. It starts this job once pip has replaced its files."""
 
 
 @frozen
@@ -114,15 +110,7 @@ class Discard:
     """Remove the directory that an operator has dropped instead (R23)."""
 
 
-@frozen
-class Recover:
-    """Run crash recovery on a stopped primary's directory. Only release 0.1.0 requests it."""
-
-    binaries: Binaries
-    data_dir: Path
-
-
-Spec = Initialise | Clone | Rewind | Recover | Discard
+Spec = Initialise | Clone | Rewind | Discard
 
 _KINDS: Mapping[str, type[Spec]] = {kind.__name__.lower(): kind for kind in get_args(Spec)}
 
@@ -151,7 +139,9 @@ def encode(spec: Spec) -> str:
 
 def decode(text: str) -> Spec:
     document = json.loads(text)
-    values = {name: _READERS[name](value) if name in _READERS else value for name, value in document["spec"].items()}
-    if (kind := _KINDS[document["kind"]]) is Rewind:
-        values.setdefault("may_start_server", False)
+    kind = _KINDS[document["kind"]]
+    # A job that another release has started can have other fields.
+    known = {each.name for each in fields(kind)}
+    given = {name: value for name, value in document["spec"].items() if name in known}
+    values = {name: _READERS[name](value) if name in _READERS else value for name, value in given.items()}
     return kind(**values)

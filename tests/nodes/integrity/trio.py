@@ -55,7 +55,7 @@ def run_inline(_kind, _module, spec, directory):
 
 class Trio:
     def __init__(self, directory, binaries):
-        self.directory, self.binaries, self.state = directory, binaries, state(format=4)
+        self.directory, self.binaries, self.state = directory, binaries, state()
         self.load, self._numbers = ExitStack(), itertools.count()
         self.before_question = self.before_stop = lambda: None
         self.kill_after = lambda: None

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from random import Random
 from types import SimpleNamespace
 
-from appliance.cluster.state import FORMAT, ClusterState
+from appliance.cluster.state import FORMAT, OLDEST_FORMAT, ClusterState
 from tests.simulation.cluster import world as core
 from tests.simulation.cluster.clients import Clients
 from tests.simulation.cluster.faults import Faults
@@ -107,7 +107,11 @@ class World:
     """of these members, as in `profiles.SHAPES`"""
 
     def __init__(self, seed, *, full_story=False):
-        self.seed, self.format, self.random = seed, 2 if seed % 5 == 4 else FORMAT, Random(f"features {seed}")
+        self.seed, self.format, self.random = (
+            seed,
+            OLDEST_FORMAT if seed % 5 == 4 else FORMAT,
+            Random(f"features {seed}"),
+        )
         self.schedule, self.clock, self.checks = Schedule(), Clock(), Ledger(self)
         self.counts, self.digest, self.story = Counter(), 0, deque(maxlen=None if full_story else core.STORY_LINES)
         self.network = Network(self.schedule, Random(f"network {seed}"), PROFILE.net, self.tell)

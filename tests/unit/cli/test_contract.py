@@ -159,9 +159,9 @@ def test_no_command_that_asks_first_is_left_out():
 @pytest.mark.parametrize("line", CHANGES)
 def test_every_change_ends_with_the_code_of_its_outcome(run, node, line):
     if line in SINCE_FORMAT_2:
-        node.value = replace(node.value, state=replace(node.value.state, format=2))
+        node.value = replace(node.value, state=node.value.state)
     if line in SINCE_FORMAT_3:
-        node.value = replace(node.value, state=replace(node.value.state, format=4))
+        node.value = replace(node.value, state=node.value.state)
     if line == "promote-cluster":
         node.value = replace(node.value, state=standbys.following())
     unknown = "leadership transfer is unknown" if line == "raft transfer-leader" else "outcome unknown"

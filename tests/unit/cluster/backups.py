@@ -38,7 +38,7 @@ def enabled(base=None, settings=None, **changes):
     base = base or state()
     document = {**base.config.document, "backup": {"enabled": True, **(settings or {})}}
     backups = replace(Backups(STANZA, CATALOG, 1, NOW_S, NOW_S, NOW_S), **changes)
-    return replace(base, format=2, config=Config(base.config.version, document), backups=backups)
+    return replace(base, config=Config(base.config.version, document), backups=backups)
 
 
 def backup(name="b1", **task):

@@ -58,7 +58,7 @@ from appliance.cluster.records import (
 )
 from appliance.cluster.slots.commands import AdoptSlots, CancelReset, ForgetSlots
 from appliance.cluster.slots.values import KeptSlot, SlotSpec
-from appliance.cluster.state import ClusterState
+from appliance.cluster.state import FORMAT, ClusterState
 from appliance.cluster.values import (
     ASYNCHRONOUS,
     Appointment,
@@ -101,9 +101,14 @@ def member(name, role=NodeRole.DATA, **changes):
     return replace(base, **changes)
 
 
+def new_state(**changes):
+    """A cluster that has raised its format, and is not bootstrapped."""
+    return ClusterState(**{"format": FORMAT, **changes})
+
+
 def state(**changes):
     """pg1 is the open primary of epoch 4 on timeline 2; pg2 and pg3 are standbys."""
-    base = ClusterState(
+    base = new_state(
         name="shop",
         system_identifier="7423474350493388827",
         members={name: member(name) for name in NAMES},

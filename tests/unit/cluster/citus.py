@@ -25,7 +25,6 @@ def group(number, name="", **facts):
     name, hosts = name or f"group{number}", {each: f"10.0.{number}.{each[-1]}" for each in NAMES}
     return synchronous(
         name=name,
-        format=2,
         members={each: member(each, raft=f"{host}:7400", postgres=f"{host}:5432") for each, host in hosts.items()},
         config=Config(1, document(number)),
         authorities=Authorities(name, (f"ca-{name}",), f"pem of {name}"),

@@ -46,7 +46,7 @@ OPENED = KeepArtifact(Artifact("o1", "copy", "pg2", 9e9, plan=PLAN, dsn="port=2"
 
 
 def with_second():
-    first = replace(enabled(), format=3)
+    first = enabled()
     document = {**first.config.document, "backup": {"enabled": True, "second": True}}
     return replace(first, config=replace(first.config, document=document))
 

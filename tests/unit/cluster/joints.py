@@ -20,7 +20,7 @@ def begin(present, kind, command):
 
 
 def begun(present, kind, command):
-    return after(replace(present, format=3), begin(present, kind, command))
+    return after(present, begin(present, kind, command))
 
 
 def _groups():

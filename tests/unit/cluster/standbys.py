@@ -16,7 +16,7 @@ def configure(present, section):
 
 
 def writable():
-    return synchronous(format=2)
+    return synchronous()
 
 
 def demoting(section=SECTION):

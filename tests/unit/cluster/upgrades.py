@@ -40,7 +40,7 @@ BEGIN_CURRENT = BeginCurrentUpgrade("u", COMMANDS[0].plan, 4, 1, Order())
 
 def phases():
     """Return the states from before an upgrade until after its rollback."""
-    states = [synchronous(format=2)]
+    states = [synchronous()]
     for command in COMMANDS:
         applied = apply(states[-1], command)
         assert applied.refused is None, applied.refused
@@ -66,7 +66,7 @@ def changing(present, **changes):
 
 def kept_current():
     """Return an unfinished upgrade with --keep-current."""
-    present = synchronous(format=3)
+    present = synchronous()
     for command in (BEGIN_CURRENT, *COMMANDS[1:8]):
         present = apply(present, command).state
     return apply(present, changing(present, published="digest", running=True)).state

@@ -20,7 +20,7 @@ def stretched(*listed, settings=(), **changes):
         for name, zone in ZONES.items()
     }
     config = Config(1, {"zones": ["east", "west", "third"], **dict(settings)})
-    return replace(synchronous(*listed or (sync(1, "pg2"),), format=2, members=members, config=config), **changes)
+    return replace(synchronous(*listed or (sync(1, "pg2"),), members=members, config=config), **changes)
 
 
 def east_lost(settings=ACCEPTED, **changes):

@@ -16,7 +16,7 @@ from appliance.features.tune.rules.proposal import Setting, Survey, propose, rea
 from tests.unit.api.building import published
 
 LARGE = Host(64 << 10, 16, 3 << 20, 900 << 10, major=17, has_lz4=True)
-STATE = replace(published().state, format=4)
+STATE = published().state
 
 
 def tuned(document, *surveys):

@@ -79,14 +79,11 @@ CASES = {
     "backup": (BackupRequest(), PLAIN),
     "drill": (DrillRequest(), PLAIN),
     "check": (CheckRequest(), PLAIN),
-    **{
-        r.kind: (r, replace(PLAIN, format=3))
-        for r in (ExpireRequest(), VerifyRequest(), PinRequest("a"), UnpinRequest("a"))
-    },
-    **{r.__name__: (r(Selection()), replace(PLAIN, format=3)) for r in (FindRequest, OpenRequest, ExtractRequest)},
-    "verify": (VerifyPages(), replace(PLAIN, format=4)),
-    "repair": (RepairPages(), replace(PLAIN, format=4, integrity=Integrity(members={"pg2": DAMAGED}))),
-    "close": (CloseRequest(), replace(PLAIN, format=3, backups=replace(PLAIN.backups, artifacts=(OPENED.artifact,)))),
+    **{r.kind: (r, PLAIN) for r in (ExpireRequest(), VerifyRequest(), PinRequest("a"), UnpinRequest("a"))},
+    **{r.__name__: (r(Selection()), PLAIN) for r in (FindRequest, OpenRequest, ExtractRequest)},
+    "verify": (VerifyPages(), PLAIN),
+    "repair": (RepairPages(), replace(PLAIN, integrity=Integrity(members={"pg2": DAMAGED}))),
+    "close": (CloseRequest(), replace(PLAIN, backups=replace(PLAIN.backups, artifacts=(OPENED.artifact,)))),
     "restore": (replace(RESTORE, member="pg2", plan=PLAN), PLAIN),
     "finish adoption": (AdoptRequest("finish"), adoptions.adopted()),
     "undo adoption": (AdoptRequest("undo", "pg1"), adoptions.adopted()),
@@ -100,14 +97,14 @@ CASES = {
     "drop lost": (DropLostRequest(), zones.stretched()),
     "invite": (InviteRequest(sites.INVITATION.link), PLAIN),
     "accept": (AcceptRequest(sites.SITE, LinkKind.SITE, "secret", sites.card()), PLAIN),
-    "invite router": (InviteRouter(WEB := RouterToken("r1", "web", ("app",), "d")), replace(PLAIN, format=4)),
-    "revoke router": (RevokeRouter("web"), replace(PLAIN, format=4, router_tokens=(WEB,))),
+    "invite router": (InviteRouter(WEB := RouterToken("r1", "web", ("app",), "d")), PLAIN),
+    "revoke router": (RevokeRouter("web"), replace(PLAIN, router_tokens=(WEB,))),
     "unlink": (RemoveRequest("west"), sites.linked()),
     "site switchover": (SiteSwitchover("west"), sites.linked()),
     "site promote": (ForceRequest(True), sites.following()),
     "rebalance": (RebalanceRequest(), citus.coordinator()),
     "remove group": (RemoveGroupRequest("group1"), citus.coordinator()),
-    "acknowledge": (AcknowledgeRequest(), restored_worker(replace(citus.coordinator(), format=3), 5)),
+    "acknowledge": (AcknowledgeRequest(), restored_worker(citus.coordinator(), 5)),
 }
 """Each request, with a state in which it is accepted."""
 _AGAINST_SWITCHOVER = {"switchover", "failover", "restart", "reload", "reinit", "restore"}

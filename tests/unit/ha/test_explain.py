@@ -8,7 +8,6 @@ from appliance.cluster.apply import apply
 from appliance.cluster.commands import Depose, OpenElection, Promoted
 from appliance.cluster.config import read_policy
 from appliance.cluster.records import Change, HistoryEntry, Lost
-from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, NodeRole, Position, SyncSet
 from appliance.ha.election.candidates import field, prospect
 from appliance.ha.explain import CHANGES_SHOWN, explain
@@ -21,6 +20,7 @@ from tests.unit.cluster.building import (
     appoint,
     contested,
     member,
+    new_state,
     state,
     sync,
     synchronous,
@@ -58,7 +58,7 @@ def silent(age_s, *reports, **changes):
 @pytest.mark.parametrize(
     ("present", "reports", "code", "words"),
     [
-        (ClusterState(), {}, "cluster.not_initialised", "not bootstrapped"),
+        (new_state(), {}, "cluster.not_initialised", "not bootstrapped"),
         (synchronous(), ALL, "primary.open", "pg1 reported 0.2 s ago and accepts writes"),
         (synchronous(), ALL | heard(report("pg1", running=False, status="crashed", doing="start in place")),
          "primary.not_writable", "its PostgreSQL is crashed: start in place"),
@@ -252,7 +252,7 @@ def test_a_primary_whose_lease_is_over_or_that_is_to_open_is_told_as_such():
     assert told(contested()).primary.why.text.endswith("an election started before it expired")
     assert told(APPOINTED).primary.why.code == "primary.opening"
     assert why(APPOINTED, "pg2").code == "primary.opening"
-    assert told(ClusterState(), {}).primary is None
+    assert told(new_state(), {}).primary is None
 
 
 # What a failover would give up

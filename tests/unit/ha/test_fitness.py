@@ -41,7 +41,7 @@ def test_a_switchover_to_an_unfit_member_needs_the_option_unless_the_primary_has
 
 
 def test_an_unfit_winner_rejects_clients_only_while_a_fitter_member_may_take_over():
-    present, subjects = state(format=3), frozenset({"library x"})
+    present, subjects = state(), frozenset({"library x"})
     assert holds_gate(present, reports(UNFIT, UNFIT), POLICY, subjects, 1.0)
     assert not holds_gate(present, reports(UNFIT, UNFIT), POLICY, subjects, GATE_LIMIT_S + 1)
     assert not holds_gate(present, reports(UNFIT, UNFIT, UNFIT), POLICY, subjects, 1.0)

@@ -41,9 +41,8 @@ def stopping(seconds, *, successors=BOTH, **activity):
 
 
 def limited(present, max_stop_s):
-    present = replace(present, format=5)
     start = StartOperation("op1", OperationKind.SWITCHOVER, "anna", "", "pg2", 4, AT)
-    present = apply(present, with_request(present, start, "op1", Switchover("pg2", max_stop_s=max_stop_s))).state
+    present = apply(present, with_request(start, "op1", Switchover("pg2", max_stop_s=max_stop_s))).state
     return apply(present, AdvanceOperation("op1", Phase.STOPPING, AT)).state
 
 

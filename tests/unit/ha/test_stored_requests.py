@@ -39,13 +39,13 @@ READY = heard(*(having(name, copy()) for name in ("pg1", "pg2", "pg3")))
 def accepted(request, present, number=4, reports=None):
     context = healthy(present := replace(present, format=number))
     command = spec_of(request.kind).to_command(request, replace(context, reports=reports or context.reports))
-    return after(present, with_request(present, command, context.id, request))
+    return after(present, with_request(command, context.id, request))
 
 
 @pytest.mark.parametrize("name", LOGGED)
 def test_every_request_has_its_effect_and_survives_a_snapshot(name):
     request, present = LOGGED[name]
-    stored, present = accepted(request, present), replace(present, format=4)
+    stored = accepted(request, present)
     alone = apply(present, spec_of(request.kind).to_command(request, healthy(present))).state
     assert replace(stored, receipts=(), operations=tuple(replace(o, request=None) for o in stored.operations)) == alone
     loaded = decode_state(encode_state(stored))
@@ -79,7 +79,7 @@ def test_arguments_and_receipts_are_bounded():
     assert accepted(ExtractRequest(Selection("shop", ("é" * 300,) * 200)), PLAIN).operations[-1].request
     assert refusal(state(format=4), requested("s1", SCHEDULE, to="x" * ARGUMENTS_LIMIT)) == "request.invalid"
     pauses = [requested(f"p{n}", SetPause(REST)) for n in range(RECEIPTS_KEPT + 5)]
-    kept = after(state(format=4), requested("s1", SCHEDULE), *pauses).receipts
+    kept = after(state(), requested("s1", SCHEDULE), *pauses).receipts
     assert [each.id for each in kept] == ["s1", *(each.receipt.id for each in pauses[5:])]
 
 
@@ -134,7 +134,7 @@ def test_a_scheduled_switchover_selects_the_member_of_its_zone_when_it_is_due():
 
 
 def test_a_cluster_that_joins_an_operation_stores_its_own_request():
-    present, proposed = replace(enabled(citus.worker()), format=4), []
+    present, proposed = enabled(citus.worker()), []
     request = replace(STARTING["restore"][0], share=Share(relayed=True))
     cluster = SimpleNamespace(
         view=lambda: SimpleNamespace(state=present), propose=lambda each, _: proposed.append(each)

@@ -13,7 +13,7 @@ from tests.unit.ha.building import APPOINTED, FIT, POLICY, UNFIT, heard, operati
 
 @pytest.mark.parametrize(("requester", "holds"), [("uid 0", False), ("zone_failover", True)])
 def test_only_an_operators_choice_opens_an_unfit_winner(requester, holds):
-    state = replace(APPOINTED, format=3, operations=(operation(Phase.PROMOTING, "pg2", requester=requester),))
+    state = replace(APPOINTED, operations=(operation(Phase.PROMOTING, "pg2", requester=requester),))
     watch = HealthWatch(SimpleNamespace(result=Result(1, UNFIT)), pytest.fail)
     seen = watch.observe(standby("pg2"), state, POLICY, heard(report("pg3", health=FIT)), 1, 15)
     assert seen.health.holds_gate is holds

@@ -7,13 +7,13 @@ import pytest
 
 from appliance.cluster.json_values import to_json
 from appliance.cluster.records import Operation, OperationKind, Phase
-from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Bootstrap, Election, FailedBootstrap, LeaseStatus, NodeRole, SyncSet, SyncVersion
 from appliance.ha.model.observation import WatchdogSeen
 from appliance.ha.model.reports import CertificateSeen, ReportSeen
 from appliance.status.cluster import MemberReplica, cluster_view
 from appliance.status.snapshot import ReplicaSeen
 from tests.unit.api.building import LSN, MIB, TAKEN_S, VOTERS, member, published, raft, report, seen, standby, state
+from tests.unit.cluster.building import new_state
 
 
 def look(value, age_s=0.0):
@@ -104,18 +104,18 @@ def test_the_operation_under_way_and_the_synchronous_set_are_shown():
 
 
 def test_before_bootstrap_it_says_what_to_do():
-    blank = published(state=ClusterState(members={"pg1": member("pg1")}), waiting_for="bootstrap", reports={})
+    blank = published(state=new_state(members={"pg1": member("pg1")}), waiting_for="bootstrap", reports={})
     view = look(blank)
     assert (view.verdict, view.waiting_for, view.primary, view.epoch) == ("critical", "bootstrap", None, 0)
     assert view.problems[0].code == "cluster.not_initialised"
     assert "appliance bootstrap" in view.problems[0].hint
-    begun = published(state=ClusterState(bootstrap=Bootstrap("pg3")))
+    begun = published(state=new_state(bootstrap=Bootstrap("pg3")))
     assert "pg3 is initializing" in look(begun).problems[0].message
 
 
 def test_a_bootstrap_that_was_given_up_says_why():
     failed = FailedBootstrap("pg3", "op1", "max_connections: no")
-    view = look(published(state=ClusterState(failed_bootstrap=failed)))
+    view = look(published(state=new_state(failed_bootstrap=failed)))
     problem = next(p for p in view.problems if p.code == "bootstrap.failed")
     assert "max_connections: no" in problem.message
     assert view.failed_bootstrap == failed

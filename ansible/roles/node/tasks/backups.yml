@@ -43,9 +43,6 @@
         argv: >-
           {{ [_appliance_program, '--config', _appliance_file, 'bootstrap', '--dry-run'] + node_restore_arguments }}
       register: node_restore_plan
-      until: "'backup.format' not in node_restore_plan.stdout ~ node_restore_plan.stderr"
-      retries: 30
-      delay: 1
       changed_when: false
       failed_when: false
       no_log: true

@@ -6,15 +6,6 @@
     timeout: 60
   register: node_met
 
-- name: Wait for state format 2, which a standby cluster and a Citus group need
-  pg_appliance.cluster.status:
-    node_file: "{{ _appliance_file }}"
-  register: node_format
-  until: node_format.view.format | d(0) > 1
-  retries: 30
-  delay: 1
-  when: appliance_config.standby_cluster | d({}, true) | length > 0 or appliance_standby_of != '' or _appliance_citus
-
 - name: Link the new cluster to the other site
   ansible.builtin.include_tasks: link.yml
   when: node_initializes and (appliance_standby_of != '' or groups.peer_site | d([]) | length > 0)

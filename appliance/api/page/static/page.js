@@ -82,7 +82,7 @@ function drawHead() {
   fill($("elsewhere"), links.length > 0 && ["View from", ...links]);
 }
 
-/** The sessions that a finding advises terminating. A node before 0.6.0 names none. */
+/** The sessions that a finding advises terminating. */
 const blockers = () => (view.verdict === "stale" ? [] : (view.problems ?? []).flatMap(({ terminate }) => terminate ?? []));
 const keyOf = ({ member, pid, began }) => `${member} ${pid} ${began}`;
 

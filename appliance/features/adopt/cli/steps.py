@@ -14,7 +14,7 @@ from appliance.cli.handlers.operation import LOOK_S, confirm, expect_terminal
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
-from appliance.cluster import old_texts
+from appliance.cluster.state import OLDEST_FORMAT
 
 _SETTING = "setting."
 _REQUEST_LIMIT_S = 60.0
@@ -48,7 +48,7 @@ def settled_view(client: Client) -> Document:
         late = time.monotonic() > until_s
         try:
             view = client.cluster()
-            if late or (view["quorum"] and view["format"] > 1):
+            if late or (view["quorum"] and view["format"] >= OLDEST_FORMAT):
                 return view
         except CommandError:
             if late:
@@ -79,7 +79,7 @@ def adopt(accept: Sequence[str], options: RunOptions) -> int:
         question = f"Restart every server, and stop writes once to restart the primary {adoption['primary']}?"
         ask_first("adopt", question, yes=options.yes)
         checks = passed("adopt", post(client, "start", "", accept)).body["checks"]
-        warnings = [check for check in checks if check.get("warning") or old_texts.is_warning(check["detail"])]
+        warnings = [check for check in checks if check["warning"]]
         say(sys.stderr, *(f"  {check['candidate']}: {check['detail']}" for check in warnings))
     view = _follow(client, options.timeout_s)
     text = [

@@ -13,7 +13,7 @@ from appliance.cluster.adoption.commands import (
     StartRestarts,
     UndoAdoption,
 )
-from appliance.cluster.adoption.values import SINCE_FORMAT, Adoption, Stage
+from appliance.cluster.adoption.values import Adoption, Stage
 from appliance.cluster.apply import apply
 from appliance.cluster.config import Policy
 from appliance.cluster.names import slot_name
@@ -23,7 +23,7 @@ from appliance.cluster.values import NodeRole
 from appliance.features.adopt.rules.survey import FACTS_LIMIT_S, TRIAL_LIMIT_S, WARNING, Survey
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.config import minimums_check
-from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
 
@@ -106,7 +106,7 @@ SPEC = OperationSpec(
     _checks,
     command,
     conflicts=lambda request, _: conflicts.EXCLUSIVE if request.step == "undo" else conflicts.NONE,
-    needs=(ADMIN, Needs(format=SINCE_FORMAT, code="adopt.format")),
+    needs=(ADMIN,),
 )
 
 

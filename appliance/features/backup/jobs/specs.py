@@ -230,8 +230,6 @@ class CreateStandby:
     """the primary retains the WAL from here on for this member"""
     consented: bool = False
     """an operator has given up the old directory, so `delta` need not read the backup first"""
-    asks_again: bool = False
-    """after reading it, wait for the node's permission; a node process before 0.5.0 would not answer"""
 
 
 @frozen

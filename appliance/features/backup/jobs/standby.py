@@ -40,8 +40,7 @@ def create_standby(site: Site, binaries: Binaries, spec: CreateStandby, progress
     is_intact = (data_dir / "PG_VERSION").exists() and not rewind_mark(data_dir).exists()
     if delta and is_intact and not spec.consented:
         _prove_restore(site, binaries, plan, progress)
-        if spec.asks_again:
-            await_permission(progress)
+        await_permission(progress)
     try:
         with noting_damage(site, plan):
             replay = restore_files(site, binaries, plan, data_dir.resolve(), progress, delta=delta)

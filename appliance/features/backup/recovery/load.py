@@ -45,8 +45,6 @@ def load(site: Site, binaries: Binaries, spec: Load, progress: Progress) -> Resu
     needs: Needs = from_json(Needs, json.loads((directory / NEEDS).read_bytes()))
     name, comment = spec.selection.into, f"extracted from a backup by operation {spec.operation}"
     found = server.column(_COMMENT, name)
-    if needs.views is None:
-        raise PostgresError("a member with version 0.3.0 made the dump; upgrade it, or name the primary with --member")
     if not found:
         staging = server.named(staging_name(spec.operation))
         check_needs(server, needs)
@@ -172,7 +170,7 @@ def _restore(data: Archive, needs: Needs) -> tuple[dict[str, str], list[str]]:
         if unfilled:
             with without_checks(database):
                 unfilled = owners.restore(data, unfilled, data_section)
-        views = _fill_views(data, owners, needs, needs.views or ())
+        views = _fill_views(data, owners, needs, needs.views)
         failed = undefined | unfilled | owners.restore(schema, entries, "--section=post-data")
         views = _fill_views(data, owners, needs, views)  # one that relies on a primary key exists only now
     for section in ("--section=pre-data", "--section=post-data"):
@@ -190,7 +188,7 @@ def _wanted(entries: list[Entry], needs: Needs) -> list[Entry]:
 def _fill_views(data: Archive, owners: Owners, needs: Needs, names: Collection[str]) -> dict[str, str]:
     failed = {}
     with without_checks(data.database) if names else nullcontext():
-        for number, name in enumerate(needs.views or ()):
+        for number, name in enumerate(needs.views):
             try:
                 if name in names and fill_view(data.database, name, number, data.file.parent):
                     owners.reindex(name)

@@ -26,11 +26,6 @@ _DATABASE = """
         || jsonb_build_object('encoding', pg_encoding_to_char(encoding), 'owner', pg_get_userbyid(datdba))
     FROM pg_database d WHERE datname = $1
 """
-_MAY_CONNECT = """
-    SELECT CASE grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(grantee) END
-    FROM pg_database, aclexplode(coalesce(datacl, acldefault('d', datdba)))
-    WHERE datname = $1 AND privilege_type = 'CONNECT'
-"""
 _GRANTS = """
     SELECT CASE grantee WHEN 0 THEN 'public' ELSE pg_get_userbyid(grantee) END, privilege_type,
         CASE WHEN is_grantable THEN 'WITH GRANT OPTION' END
@@ -69,8 +64,6 @@ _FAMILIES = f"""
 class Needs:
     database: Mapping[str, Any]
     """its row of pg_database, with the names of `encoding` and `owner`"""
-    may_connect: tuple[str, ...]
-    """for a primary with version 0.3.0"""
     objects: tuple[str, ...]
     """catalog and OID of the selected tables, and of the schemas, types and functions on which they depend"""
     roles: tuple[str, ...]
@@ -78,7 +71,6 @@ class Needs:
     size_bytes: int
     rows: Mapping[str, int]
     """by the quoted name of each selected table"""
-    # A dump of 0.3.0 lacks the rest.
     grants: tuple[tuple[str, ...], ...] = ()
     """role, privilege and grant option"""
     settings: tuple[tuple[str, ...], ...] = ()
@@ -86,13 +78,15 @@ class Needs:
     versions: Mapping[str, str] = field(default_factory=dict)
     search_path: str = "public"
     digests: Mapping[str, str] = field(default_factory=dict)
-    views: tuple[str, ...] | None = None
+    views: tuple[str, ...] = ()
     """the materialized views whose rows are beside the dump"""
-    # A dump of 0.4.0 lacks the rest. These names are hexadecimal.
-    homes: Mapping[str, tuple[str, ...]] | None = None
+    # These names are hexadecimal.
+    homes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """the schemas in which each role owns objects"""
     families: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """by catalog and OID of a table, the owners of its tree of partitions or children, if they differ"""
+    may_connect: tuple[str, ...] = ()
+    """always empty; a primary of 0.6.0 requires the field"""
 
 
 def needs_of(database: Database, scope: Scope, *, large_objects: bool) -> Needs:
@@ -100,7 +94,6 @@ def needs_of(database: Database, scope: Scope, *, large_objects: bool) -> Needs:
     versions = {row[0]: row[1] for row in database.ask(_EXTENSIONS, objects)}
     return Needs(
         json.loads(server.column(_DATABASE, database.name)[0]),
-        tuple(server.column(_MAY_CONNECT, database.name)),
         tuple(scope.objects),
         tuple(server.column(_ROLES, objects, database.name)),
         tuple(versions),

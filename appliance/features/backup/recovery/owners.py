@@ -6,7 +6,7 @@ Defining a table, loading its rows and building its indexes run the functions th
 
 import json
 import re
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from functools import partial
 from itertools import groupby
@@ -42,7 +42,7 @@ _SCHEMAS = "SELECT json_object_agg(oid, nspacl::text) FROM pg_namespace WHERE ns
 _OPEN_SCHEMAS = """
     UPDATE pg_namespace SET nspacl = coalesce(nspacl, acldefault('n', nspowner)) || makeaclitem(0, 10, 'USAGE', false)
         || ARRAY(SELECT makeaclitem(owner, 10, 'CREATE', false) FROM unnest($1::oid[]) owner
-            WHERE $2::jsonb = 'null' OR $2::jsonb ? encode(convert_to(nspname, 'SQL_ASCII'), 'hex'))
+            WHERE $2::jsonb ? encode(convert_to(nspname, 'SQL_ASCII'), 'hex'))
     WHERE nspname !~ '^pg_'
 """
 _CLOSE_SCHEMAS = "UPDATE pg_namespace SET nspacl = value::aclitem[] FROM json_each_text($1::json) WHERE oid = key::oid"
@@ -110,7 +110,7 @@ class Owners:
         self, archive: Archive, owners: frozenset[str], entries: list[Entry], section: str
     ) -> dict[Entry, str]:
         oids = [self._oids[name] for name in owners]
-        homes = _homes(self._needs.homes, owners)
+        homes = [schema for owner in owners for schema in self._needs.homes.get(owner, ())]
         while True:
             with self._login(oids, homes) as conninfo:
                 if any(each.text.startswith(_FOREIGN_KEY) for each in entries):
@@ -126,7 +126,7 @@ class Owners:
             entries = [each for each in failed if each not in refused or each in still_failed]
 
     @contextmanager
-    def _login(self, oids: Sequence[str], homes: Sequence[str] | None) -> Iterator[str]:
+    def _login(self, oids: Sequence[str], homes: Sequence[str]) -> Iterator[str]:
         """An owner need not have any privilege on the schemas of its objects, so it gets them meanwhile."""
         (saved,) = self._database.column(_SCHEMAS)
         self._database.ask(_OPEN_SCHEMAS, f"{{{','.join(oids)}}}", json.dumps(homes))
@@ -145,7 +145,3 @@ class Owners:
         yield
         self._database.ask(_TAKE_DATABASE, *ownership)
         self._database.ask(_END_SESSIONS)
-
-
-def _homes(homes: Mapping[str, Sequence[str]] | None, owners: Iterable[str]) -> list[str] | None:
-    return None if homes is None else [schema for owner in owners for schema in homes.get(owner, ())]

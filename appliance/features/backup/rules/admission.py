@@ -23,9 +23,8 @@ from appliance.cluster.records import OperationKind
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
-from appliance.ha.admission.config import absent_checks
 from appliance.ha.admission.joint import Share, joint_checks, jointly
-from appliance.ha.admission.spec import ADMIN, ALLOW_DAMAGE, BACKUPS, BACKUPS_3, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.leader import backup_schedule as schedule
 from appliance.ha.leader import restore
 from appliance.ha.leader.backup_members import (
@@ -191,8 +190,6 @@ def _restore_checks(request: RestoreRequest, context: RequestContext) -> tuple[C
         return (enabled,)
     if request.from_open and (problem := _not_open(request, context)):
         return enabled, Check("backup.not_open", "", False, problem)
-    if state.format < 3 and (absent := absent_checks(context.policy)):
-        return enabled, *absent
     if not able:
         role = "a standby of a running primary" if request.delta else "a member with PostgreSQL"
         detail = f"a restore needs {role} that is reporting, not in maintenance and not tagged nofailover"
@@ -241,19 +238,13 @@ def _restore_command(request: RestoreRequest, context: RequestContext) -> BeginT
     )
 
 
-_NEEDS = (BACKUPS, BACKUPS_3.only("--repo 2", lambda request: request.second))
-BACKUP = OperationSpec(
-    BackupRequest, _backup_checks, _backup_command, schedule.watch, conflicts=conflicts.REPOSITORY, needs=_NEEDS
-)
-DRILL = OperationSpec(
-    DrillRequest, _drill_checks, _drill_command, schedule.watch, conflicts=conflicts.REPOSITORY, needs=_NEEDS
-)
+BACKUP = OperationSpec(BackupRequest, _backup_checks, _backup_command, schedule.watch, conflicts=conflicts.REPOSITORY)
+DRILL = OperationSpec(DrillRequest, _drill_checks, _drill_command, schedule.watch, conflicts=conflicts.REPOSITORY)
 CHECK = OperationSpec(
     CheckRequest,
     lambda _, context: (enabled_check(context), _archiving_check(context)),
     None,
     conflicts=conflicts.NONE,
-    needs=(BACKUPS,),
 )
 RESTORE = OperationSpec(
     RestoreRequest,
@@ -261,9 +252,9 @@ RESTORE = OperationSpec(
     _restore_command,
     restore.advance,
     conflicts=_RESTORE_CONFLICTS,
-    needs=(ADMIN, *_NEEDS, ALLOW_DAMAGE, BACKUPS_3.only("--from-open", lambda request: request.from_open)),
+    needs=(ADMIN,),
 )
 task_spec = partial(
     OperationSpec, checks=_task_checks, to_command=_task_command, advance=schedule.watch, conflicts=conflicts.REPOSITORY
 )
-EXPIRE = task_spec(ExpireRequest, needs=(ADMIN, BACKUPS_3))
+EXPIRE = task_spec(ExpireRequest, needs=(ADMIN,))

@@ -7,7 +7,7 @@ from appliance.cluster.backup.values import RestorePlan, Selection, Target, Task
 from appliance.cluster.records import OperationKind
 from appliance.features.backup.rules.admission import enabled_check, idle_check
 from appliance.frozen import frozen
-from appliance.ha.admission.spec import ADMIN, BACKUPS_3, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.leader.backup_members import drill_member
 from appliance.ha.leader.backup_schedule import watch
 from appliance.ha.model import conflicts
@@ -101,11 +101,9 @@ def _close_command(request: CloseRequest, context: RequestContext) -> DiscardArt
     return DiscardArtifacts(copy.operation, "copy", context.order)
 
 
-FIND = OperationSpec(FindRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(ADMIN, BACKUPS_3))
-OPEN = OperationSpec(OpenRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(ADMIN, BACKUPS_3))
-EXTRACT = OperationSpec(
-    ExtractRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(ADMIN, BACKUPS_3)
-)
+FIND = OperationSpec(FindRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(ADMIN,))
+OPEN = OperationSpec(OpenRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(ADMIN,))
+EXTRACT = OperationSpec(ExtractRequest, _checks, _command, watch, conflicts=conflicts.REPOSITORY, needs=(ADMIN,))
 CLOSE = OperationSpec(
-    CloseRequest, _close_checks, _close_command, needs_reports=False, conflicts=conflicts.NONE, needs=(ADMIN, BACKUPS_3)
+    CloseRequest, _close_checks, _close_command, needs_reports=False, conflicts=conflicts.NONE, needs=(ADMIN,)
 )

@@ -4,7 +4,7 @@ from typing import ClassVar, Literal
 
 from appliance.features.backup.rules.admission import task_spec
 from appliance.frozen import frozen
-from appliance.ha.admission.spec import ADMIN, BACKUPS_3
+from appliance.ha.admission.spec import ADMIN
 
 
 @frozen
@@ -30,6 +30,6 @@ class UnpinRequest:
     kind: Literal["unpin"] = "unpin"
 
 
-VERIFY = task_spec(VerifyRequest, needs=(BACKUPS_3,))
-PIN = task_spec(PinRequest, needs=(BACKUPS_3,))
-UNPIN = task_spec(UnpinRequest, needs=(ADMIN, BACKUPS_3))
+VERIFY = task_spec(VerifyRequest)
+PIN = task_spec(PinRequest)
+UNPIN = task_spec(UnpinRequest, needs=(ADMIN,))

@@ -219,10 +219,8 @@ class ArchiveWatch:
         if is_primary(shown) and self._disown(spec.listing, result.catalog):
             result = self._context.query(replace(spec, listing=self._listing(self._shown)), limit_s)
         assert result.catalog is not None
-        listed = backups.stanza, backups.version, result.catalog
-        assessed = shown.state.format >= NoteAssessedCatalog.since_format
         self._context.propose(
-            NoteAssessedCatalog(*listed, result.damage, result.pinned) if assessed else NoteCatalog(*listed)
+            NoteAssessedCatalog(backups.stanza, backups.version, result.catalog, result.damage, result.pinned)
         )
         return result
 

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from appliance.cluster.backup.commands import BackupCommand, NoteAssessedCatalog
+from appliance.cluster.backup.commands import BackupCommand
 from appliance.cluster.backup.values import SECOND_SUFFIX, Catalog
 from appliance.cluster.commands import stamped
 from appliance.cluster.json_values import from_json
@@ -138,7 +138,6 @@ def listing_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Listin
         settled_lsn = max([listed_lsn, *(gap.end_lsn for gap in catalog.gaps)])
     known, checks = state.backups.catalog, (state.backups.last_verify, state.backups.last_drill)
     trusted = known is not None and not any(each and not each.ok and each.ended_s > known.listed_s for each in checks)
-    assessed = state.format >= NoteAssessedCatalog.since_format
     return Listing(
         stanza=state.backups.stanza,
         timeline=current,
@@ -146,6 +145,6 @@ def listing_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Listin
         settled_lsn=settled_lsn,
         known=known,
         turn=state.backups.version if trusted else None,
-        damaged=tuple(each.name for each in state.backups.damage) if assessed else None,
+        damaged=tuple(each.name for each in state.backups.damage),
         highest_timeline=state.highest_timeline if state.backups.shared or state.site is not None else 0,
     )

@@ -4,7 +4,6 @@ import secrets
 import time
 from collections.abc import Iterator
 
-from appliance.cluster.backup.commands import BeginUnarchivedRestore
 from appliance.cluster.backup.policy import BackupPolicy
 from appliance.cluster.backup.values import RestorePlan, Target
 from appliance.cluster.citus.groups import is_removed, linked_groups
@@ -241,7 +240,7 @@ def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAcce
     current = state.appointment.timeline if state.appointment is not None else 0
     # In a Citus group, the option consents to something else.
     is_citus_group = bool(linked_groups(state)) and not is_removed(state)
-    can_give_up = state.format >= BeginUnarchivedRestore.since_format and not is_citus_group
+    can_give_up = not is_citus_group
     if wish.from_open or wish.target.kind != "latest" or wish.target.timeline not in {0, current}:
         effect = "writes stay stopped until the primary has archived its WAL"
         flushed = [_despite_backlog(each, effect) for each in flushed]

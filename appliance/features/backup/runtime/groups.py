@@ -18,7 +18,7 @@ from appliance.words import span, utc
 
 def new_point(state: ClusterState, cluster: ClusterAccess) -> Iterator[Check]:
     """On the coordinator: record a point now."""
-    if state.primary is not None and linked_groups(state).keys() - {COORDINATOR} and state.format >= 3:
+    if state.primary is not None and linked_groups(state).keys() - {COORDINATOR}:
         answer = cluster.ask(state.primary, RecordPoint(), ARCHIVE_LIMIT_S)
         if isinstance(answer, Unanswered):
             yield Check(

@@ -42,7 +42,6 @@ def _restore_standby(action: RestoreStandby, context: ActionContext) -> bool:
         keep_present=action.keep_present,
         slot_lsn=slot_lsn,
         consented=consented,
-        asks_again=True,
     )
     return _launch(context, "clone", spec)
 

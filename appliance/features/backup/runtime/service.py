@@ -47,7 +47,6 @@ _CATALOG_LIMIT_S = 6 * 3600.0
 _IDLE_S = 1.0
 _BUSY_S = 0.1
 _CHECK_READS_S = 20.0
-_STANZA_PROBE_FORMAT = 3
 
 
 class BackupService(Service):
@@ -180,7 +179,7 @@ class BackupService(Service):
             )
         for problem in second_archiver("its node.yml: postgresql.parameters", context.config.postgresql.parameters):
             raise PostgresError(problem)
-        repository.write_probe(for_old_members=context.shown.state.format < _STANZA_PROBE_FORMAT)
+        repository.write_probe()
         return BackupAnswer(detail=version, code="" if context.config.tls is not None else "backup.no_tls")
 
     def _flush(self, question: FlushArchive) -> BackupAnswer:

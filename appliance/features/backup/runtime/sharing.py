@@ -19,7 +19,7 @@ _RETRY_S = 60.0
 def offered_stanza(shown: NodeSnapshot) -> str:
     """Return the other site's stanza if this node should try to share it."""
     peer, state = shown.seen.linked.site.peer, shown.state
-    if peer is None or state.leader != shown.node or state.format < ShareStanza.since_format:
+    if peer is None or state.leader != shown.node:
         return ""
     if peer.stanza == state.backups.stanza:
         return "" if state.backups.shared else peer.stanza

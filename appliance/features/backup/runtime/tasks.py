@@ -279,7 +279,7 @@ class TaskRunner:
             elif seen.ok and run.operation.kind in RECOVERY_TASKS and not _needs_primary(run.operation):
                 run.outcome = _kept(self._context, run.operation, self._context.result(_JOB))
             elif seen.ok:
-                run.outcome = _succeeded(run.operation, self._context.result(_JOB), self._context.shown.state.format)
+                run.outcome = _succeeded(run.operation, self._context.result(_JOB))
             elif not self._restarts(run, seen.error or "", seen.cause):
                 self._fail(run, seen.error or "no reason was given", seen.seconds, seen.cause)
         joint = self._context.shown.state.joint
@@ -294,7 +294,7 @@ class TaskRunner:
         error = for_second(error) if self._context.shown.state.backups.task_in_second else error
         attempt = Attempt(False, wall_s(), seconds, f"{self._context.config.name}: {error}{untouched}")
         run.outcome = EndTask(run.operation.id, attempt)
-        if cause is not None and self._context.shown.state.format >= EndTaskWithCause.since_format:
+        if cause is not None:
             run.outcome = EndTaskWithCause(run.operation.id, attempt, cause=cause)
         run.report_s = boottime_s() + (_GRACE_S if _needs_primary(run.operation) else 0.0)
 
@@ -358,11 +358,9 @@ def expiry_of(shown: NodeSnapshot, clock: MajorityClock, label: str = "") -> spe
     )
 
 
-def _succeeded(operation: Operation, result: specs.Result, state_format: int) -> BackupCommand:
-    if result.staged is not None and state_format >= RestoreVerified.since_format:
-        return RestoreVerified(operation.id, result.staged, reached=result.reached)
+def _succeeded(operation: Operation, result: specs.Result) -> BackupCommand:
     if result.staged is not None:
-        return RestoreStaged(operation.id, result.staged)
+        return RestoreVerified(operation.id, result.staged, reached=result.reached)
     dumped = f"; {operation.marks[-1].detail}" if operation.kind is OperationKind.EXTRACT else ""
     attempt = Attempt(True, wall_s(), round(result.seconds, 3), result.message + dumped, result.size_bytes)
     return EndTask(operation.id, attempt, result.catalog)

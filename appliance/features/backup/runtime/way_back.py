@@ -17,7 +17,6 @@ from appliance.ha.model.reports import FRESH_S, Report
 from appliance.node.runtime.cluster_access import ClusterAccess
 
 _CODE = "restore.way_back"
-_IN_PLACE_SINCE = 4
 
 
 def ways_back(
@@ -50,15 +49,15 @@ def ways_back(
         names, limit_s = tuple(name for name in tight if in_place[name] is delta), max(1.0, until_s - time.monotonic())
         for name, answer in ask(cluster, names, ResolveTarget(plan.stanza, target, delta), limit_s).items():
             if answer.problem:
-                yield _explained(name, answer, delta=delta, can_consent=state.format >= _IN_PLACE_SINCE)
+                yield _explained(name, answer, delta=delta)
             elif delta:
                 detail = "has no space for a second copy, so its data directory will be overwritten"
                 yield Check(_CODE, name, True, detail)
 
 
-def _explained(name: str, answer: BackupAnswer, *, delta: bool, can_consent: bool) -> Check:
+def _explained(name: str, answer: BackupAnswer, *, delta: bool) -> Check:
     if answer.code == "restore.space" and not delta:
-        consent = f"; afterwards, end its maintenance and run `appliance reinit {name} --in-place`" * can_consent
+        consent = f"; afterwards, end its maintenance and run `appliance reinit {name} --in-place`"
         return _refusal(name, f"a second copy does not fit, and its directory must stay: {answer.problem}", consent)
     if answer.code in {"restore.space", "restore.member"}:
         return _refusal(name, f"it could not be rebuilt: {answer.problem}")

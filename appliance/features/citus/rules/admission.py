@@ -11,7 +11,7 @@ from appliance.cluster.citus.values import Removal, RemovalStage
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
-from appliance.ha.admission.spec import ADMIN, LINKS, Needs, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check, runs_owner_code
 
@@ -124,14 +124,13 @@ ACKNOWLEDGE = OperationSpec(
     _acknowledge_checks,
     lambda _, context: AcknowledgeRestores(lone_restores(context.state), context.order),
     conflicts=conflicts.NONE,
-    needs=(ADMIN, Needs(format=AcknowledgeRestores.since_format, code="link.format")),
+    needs=(ADMIN,),
 )
 REBALANCE = OperationSpec(
     RebalanceRequest,
     lambda _, context: _checked(not_coordinator(context.state) or _busy(context.state)) or (_MOVES_SHARDS,),
     lambda request, context: NoteRebalance(request.jobs, request.stop, context.order),
     conflicts=conflicts.NONE,
-    needs=(LINKS,),
 )
 REMOVE_GROUP = OperationSpec(
     RemoveGroupRequest,
@@ -143,5 +142,5 @@ REMOVE_GROUP = OperationSpec(
     ),
     _change,
     conflicts=conflicts.NONE,
-    needs=(ADMIN, LINKS),
+    needs=(ADMIN,),
 )

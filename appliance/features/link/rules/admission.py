@@ -10,7 +10,7 @@ from appliance.cluster.links.values import Authorities, Card, Link, LinkKind
 from appliance.cluster.refusal import Refusal
 from appliance.cluster.sites.roles import bound
 from appliance.frozen import frozen, replace
-from appliance.ha.admission.spec import ADMIN, LINKS, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.agent.sites import is_up
 from appliance.ha.election.other_site import still_runs
 from appliance.ha.model import conflicts
@@ -126,8 +126,8 @@ def _remove_checks(request: RemoveRequest, context: RequestContext) -> tuple[Che
     return (applies(context, _end(request, context), "site.bound", f"the link to {link.peer or 'any peer'} can end"),)
 
 
-INVITE = OperationSpec(InviteRequest, _invite_checks, _invite, conflicts=conflicts.NONE, needs=(ADMIN, LINKS))
-ACCEPT = OperationSpec(AcceptRequest, _accept_checks, _begin, conflicts=_accept_conflicts, needs=(ADMIN, LINKS))
+INVITE = OperationSpec(InviteRequest, _invite_checks, _invite, conflicts=conflicts.NONE, needs=(ADMIN,))
+ACCEPT = OperationSpec(AcceptRequest, _accept_checks, _begin, conflicts=_accept_conflicts, needs=(ADMIN,))
 REMOVE = OperationSpec(
-    RemoveRequest, _remove_checks, _end, needs_reports=False, conflicts=conflicts.NONE, needs=(ADMIN, LINKS)
+    RemoveRequest, _remove_checks, _end, needs_reports=False, conflicts=conflicts.NONE, needs=(ADMIN,)
 )

@@ -3,10 +3,10 @@
 from typing import Literal
 
 from appliance.cluster import router_tokens
-from appliance.cluster.commands import AddRouterToken, SetRouterToken
+from appliance.cluster.commands import SetRouterToken
 from appliance.cluster.records import RouterToken, RouterTokenTerms
 from appliance.frozen import frozen, replace
-from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
 
@@ -53,18 +53,14 @@ def _revoke_checks(request: RevokeRouter, context: RequestContext) -> tuple[Chec
 
 
 def _invite(request: InviteRouter, context: RequestContext) -> SetRouterToken:
-    return router_tokens.command_for(context.state, request.token, request.terms, context.order)
+    return router_tokens.command_for(request.token, request.terms, context.order)
 
 
 def _revoke(request: RevokeRouter, context: RequestContext) -> SetRouterToken:
     return SetRouterToken(replace(_named(request.name, context)[0], revoked=True), context.order)
 
 
-_NEEDS = (ADMIN, Needs(format=SetRouterToken.since_format))
-_EXPIRY = Needs(format=AddRouterToken.since_format).only(
-    "--valid-for", lambda request: request.terms is not None and request.terms.expires_unix_s is not None
-)
-INVITE = OperationSpec(InviteRouter, _invite_checks, _invite, conflicts=conflicts.NONE, needs=(*_NEEDS, _EXPIRY))
+INVITE = OperationSpec(InviteRouter, _invite_checks, _invite, conflicts=conflicts.NONE, needs=(ADMIN,))
 REVOKE = OperationSpec(
-    RevokeRouter, _revoke_checks, _revoke, needs_reports=False, conflicts=conflicts.NONE, needs=_NEEDS
+    RevokeRouter, _revoke_checks, _revoke, needs_reports=False, conflicts=conflicts.NONE, needs=(ADMIN,)
 )

@@ -21,7 +21,7 @@ from appliance.features.link.rules.admission import applies
 from appliance.features.sites.facts import slots_of
 from appliance.frozen import frozen
 from appliance.ha.admission.protections import starts_alone, unlogged_tables
-from appliance.ha.admission.spec import ADMIN, LINKS, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.agent.sites import ANSWER_TTLS, heard_card, is_up
 from appliance.ha.election.eligibility import leader_candidates, voters
 from appliance.ha.election.other_site import reached_primary, still_runs
@@ -66,7 +66,7 @@ def _number(context: RequestContext) -> int:
 
 
 def _begin(request: SiteSwitchover, context: RequestContext) -> BeginHandover:
-    if context.state.format >= BeginSlotHandover.since_format and other_site(context.state, context.linked):
+    if other_site(context.state, context.linked):
         return BeginSlotHandover(context.id, _number(context), context.order, request.allow_slot_loss)
     return BeginHandover(context.id, _number(context), context.order)
 
@@ -231,9 +231,7 @@ def _loss(context: RequestContext, site: Site, known: Position | None, own: Posi
     return f"{last}; {amount} of that WAL and all later commits may be lost"
 
 
-SWITCHOVER = OperationSpec(
-    SiteSwitchover, _switchover_checks, _begin, conflicts=conflicts.EXCLUSIVE, needs=(ADMIN, LINKS)
-)
+SWITCHOVER = OperationSpec(SiteSwitchover, _switchover_checks, _begin, conflicts=conflicts.EXCLUSIVE, needs=(ADMIN,))
 FORCE = OperationSpec(
-    ForceRequest, _force_checks, _force, conflicts=_force_conflicts, needs=(ADMIN, LINKS), replayer=_replayer
+    ForceRequest, _force_checks, _force, conflicts=_force_conflicts, needs=(ADMIN,), replayer=_replayer
 )

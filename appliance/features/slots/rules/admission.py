@@ -7,7 +7,7 @@ from appliance.cluster.sites.roles import follows
 from appliance.cluster.slots.commands import CancelReset, ForgetSlots
 from appliance.cluster.upgrade.values import SLOT_PREFIX
 from appliance.frozen import frozen
-from appliance.ha.admission.spec import ADMIN, Needs, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
 from appliance.ha.slots.members import Elsewhere
@@ -59,6 +59,4 @@ def _command(request: DropSlot, context: RequestContext) -> ForgetSlots | Cancel
     return ForgetSlots((kept.id,), request.reset, context.order) if kept else CancelReset(request.name, context.order)
 
 
-SPEC = OperationSpec(
-    DropSlot, _checks, _command, conflicts=conflicts.NONE, needs=(ADMIN, Needs(format=2, code="slot.unknown"))
-)
+SPEC = OperationSpec(DropSlot, _checks, _command, conflicts=conflicts.NONE, needs=(ADMIN,))

@@ -7,7 +7,6 @@ from collections.abc import Iterator, Mapping
 from dataclasses import field
 from enum import Enum, auto
 
-from appliance.cluster.slots import lost
 from appliance.cluster.slots.policy import LogicalPolicy
 from appliance.cluster.slots.values import KeptSlot, SlotSpec
 from appliance.cluster.state import ClusterState
@@ -163,20 +162,7 @@ def to_create(survey: Survey) -> dict[str, SlotSpec]:
     if survey.state.last_primary is None:
         return {}
     wanted = {**survey.state.logical_slots.reset, **survey.policy.declared}
-    gone = {slot.name for slot in inherited(survey)}
-    return {name: spec for name, spec in wanted.items() if name not in survey.kept and name not in gone}
-
-
-def inherited(survey: Survey) -> tuple[KeptSlot, ...]:
-    """Return the declared slots to record as lost in state format 2, in which `apply` does not do that."""
-    state = survey.state
-    if state.format >= lost.SINCE_FORMAT or survey.in_recovery or not lost.has_inherited_data(state):
-        return ()
-    configs = (*state.configs, state.config)
-    then = next((config for config in reversed(configs) if config.at <= state.history[-1].at), configs[0])
-    slots = then.document.get("slots")
-    names = set(slots if isinstance(slots, Mapping) else ()) - {*state.logical_slots.reset, *survey.slots}
-    return lost.without_copies(state, {name: spec for name, spec in survey.policy.declared.items() if name in names})
+    return {name: spec for name, spec in wanted.items() if name not in survey.kept}
 
 
 def copied_by_sql(survey: Survey, kept: KeptSlot) -> bool:

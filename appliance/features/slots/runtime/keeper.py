@@ -145,7 +145,6 @@ class Keeper:
                     sql.drop(self._monitor, survey.slots[name])
             elif fate in {Fate.CLAIM, Fate.RELEASE}:
                 self._write_mark(name, Mark(survey.kept[name].id) if fate is Fate.CLAIM else None)
-        adopted += copies.inherited(survey)
         if adopted:
             self._propose(AdoptSlots(survey.me, survey.state.logical_slots.adoptions, tuple(adopted), wall_time()))
         return False

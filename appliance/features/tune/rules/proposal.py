@@ -97,7 +97,7 @@ def data_members(state: ClusterState, raft_peers: Iterable[str]) -> list[str]:
 def read_survey(answer: object) -> Survey:
     """Decode a member's answer. Anything but bytes stands for a missing one."""
     if not isinstance(answer, bytes):
-        return Survey(problem="it is offline or busy, or runs a release before 0.4.0")
+        return Survey(problem="it is offline or busy")
     survey: Survey = from_json(Survey, json.loads(answer))
     return survey
 
@@ -107,8 +107,8 @@ def propose(state: ClusterState, document: Mapping[str, object], surveys: Mappin
     hosts = {name: each.host for name, each in surveys.items() if each.host is not None}
     unknown = [f"{name} cannot be measured ({each.problem})" for name, each in surveys.items() if name not in hosts]
     advice, version = tuple(_forced_checkpoints(surveys)), state.config.version
-    if unknown or not hosts or state.format < 4:
-        return Tuning(version, hosts, "; ".join(unknown) or "not every member runs 0.4.0 yet", advice=advice)
+    if unknown or not hosts:
+        return Tuning(version, hosts, "; ".join(unknown) or "the cluster has no data member", advice=advice)
     policy = read_policy(merged(document, {"postgresql": {_SECTION: None}, "citus": None}))
     configured = {name.lower(): value for name, value in policy.parameters.items()}
     connections = max(pg_integer(configured.get("max_connections", "")) or 100, 1)

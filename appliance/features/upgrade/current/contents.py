@@ -75,8 +75,6 @@ class Sender:
         try:
             wanted = rows.digest(read, relation)
             found = self._send(MatchKept(database, (), digested=(relation,))).digests
-            if found is None:
-                raise PostgresError("upgrade pg-appliance on the kept member first")
             if found[relation] == wanted:
                 return
             wanted, offset = rows.export(read, relation, self._file), 0
@@ -96,7 +94,7 @@ class Sender:
     def _differing(self, read: Reader, database: str, tables: Sequence[str]) -> Iterator[str]:
         for at in range(0, len(tables), _BATCH):
             wanted = rows.digests(read, tables[at : at + _BATCH])
-            found = self._send(MatchKept(database, (), digested=tuple(wanted))).digests or {}
+            found = self._send(MatchKept(database, (), digested=tuple(wanted))).digests
             yield from (table for table in wanted if found.get(table) != wanted[table])
 
     def verify(self) -> str:
@@ -104,15 +102,14 @@ class Sender:
         with self._lock:
             self.carry_views()
             chosen, skipped = self._choose()
-            count, subject, unlogged = 0, "contents", list[str]()
+            count, unlogged = 0, list[str]()
             for database, tables in chosen.items():
                 with self._reader(database) as read:
                     ambiguous = [name for (name,) in read(sql.AMBIGUOUS)]
                     for table in self._differing(read, database, ambiguous):
                         self._carry(read, database, table)
                     count += len(tables) + len(ambiguous)
-                    if not self._compare(database, rows.digests(read, tables)):
-                        subject = "row counts"
+                    self._compare(database, rows.digests(read, tables))
                     unlogged += (f"{database}.{name}" for (name,) in read(sql.UNLOGGED))
                     names = [name for (name,) in read(sql.SEQUENCES)]
                     values = list(rows.read_each(read, "SELECT last_value, is_called FROM {}", names))
@@ -120,7 +117,7 @@ class Sender:
                     self._send(MatchKept(database, tuple(values[at : at + _BATCH]), digested=()))
         rest = f", but not those of {listed(skipped)}" if skipped else ""
         rest += f"; unlogged relations are emptied: {listed(unlogged)}" if unlogged else ""
-        return f"the {subject} of {count} of {count + len(skipped)} tables were compared{rest}"
+        return f"the contents of {count} of {count + len(skipped)} tables were compared{rest}"
 
     def _choose(self) -> tuple[dict[str, list[str]], list[str]]:
         """Return the tables to compare by database, and the others. Small tables that were written to come first."""
@@ -139,14 +136,14 @@ class Sender:
                 skipped.append(f"{database}.{table}")
         return chosen, skipped
 
-    def _compare(self, database: str, wanted: Mapping[str, str]) -> bool:
-        """Return False if the kept member runs release 0.3.0, which checks only the counts."""
-        counts = {table: digest.split()[0] for table, digest in wanted.items()}
-        found = self._send(MatchKept(database, (), counts, tuple(wanted))).digests
-        for table in wanted:
-            if found is not None and found[table] != wanted[table]:
+    def _compare(self, database: str, wanted: Mapping[str, str]) -> None:
+        found = self._send(MatchKept(database, (), tuple(wanted))).digests
+        for table, digest in wanted.items():
+            kept_rows, own_rows = found[table].split()[0], digest.split()[0]
+            if kept_rows != own_rows:
+                raise PostgresError(f"{table} in database {database} has {kept_rows} rows instead of {own_rows}")
+            if found[table] != digest:
                 raise PostgresError(f"{table} in database {database} has other values on the kept member")
-        return found is not None
 
 
 class Receiver:
@@ -166,19 +163,14 @@ class Receiver:
             self._lock.release()
 
     def _match(self, wanted: MatchKept) -> KeptMatched:
-        self._expected = wanted.database, *(wanted.digested or ())
+        self._expected = wanted.database, *wanted.digested
         self._file.write_bytes(b"")
         with rows.session(self._server, wanted.database) as ask:
-            if wanted.digested is None and (unsafe := ask(f"{sql.VIEWS} UNION ALL {sql.AMBIGUOUS}")):
-                raise PostgresError(f"{unsafe[0][0]} cannot be verified; upgrade pg-appliance on the primary first")
-            names = list(wanted.digested or wanted.counts)
+            names = list(wanted.digested)
             own_names = [name for (name,) in ask(_RESOLVE, json.dumps(names, ensure_ascii=False))]
             with rows.reader(self._server, wanted.database) as read:
                 digests = rows.digests(read, own_names)
             found = {name: digests[own] for name, own in zip(names, own_names, strict=True)}
-            for table, count in wanted.counts.items():
-                if (own := found[table].split()[0]) != count:
-                    raise PostgresError(f"{table} in database {wanted.database} has {own} rows instead of {count}")
             ask(_SET_SEQUENCES, json.dumps(wanted.sequences, ensure_ascii=False))
         return KeptMatched(digests=found)
 

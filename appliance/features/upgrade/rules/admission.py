@@ -20,12 +20,12 @@ from appliance.cluster.upgrade.commands import BeginCurrentUpgrade, BeginFinish,
 from appliance.cluster.upgrade.generation import conflict_message, restored_document, way_back
 from appliance.cluster.upgrade.values import Previous, Upgrade, UpgradePlan
 from appliance.cluster.values import Member
-from appliance.features.upgrade.rules.messages import DIGESTS_FORMAT, EXAMINE_LIMIT_S, TRIAL_LIMIT_S
+from appliance.features.upgrade.rules.messages import EXAMINE_LIMIT_S, TRIAL_LIMIT_S
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.config import config_checks
 from appliance.ha.admission.joint import Share, joint_checks, jointly
 from appliance.ha.admission.protections import starts_alone
-from appliance.ha.admission.spec import Needs, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.election.sync_selection import may_be_waited_for
 from appliance.ha.leader import upgrade as leader
 from appliance.ha.model import conflicts
@@ -307,8 +307,4 @@ def _restored_config_checks(context: RequestContext, previous: Previous) -> Iter
         yield Check("config.invalid", "", True, f"restores the values from before the upgrade: {', '.join(keys)}")
 
 
-_NEEDS = (
-    Needs(Right.ADMIN, 2, "upgrade.format"),
-    Needs(format=DIGESTS_FORMAT, code="upgrade.format").only("--keep-current", lambda request: request.keep_current),
-)
-SPEC = OperationSpec(UpgradeRequest, _checks, _command, leader.await_old_version, conflicts=_conflicts, needs=_NEEDS)
+SPEC = OperationSpec(UpgradeRequest, _checks, _command, leader.await_old_version, conflicts=_conflicts, needs=(ADMIN,))

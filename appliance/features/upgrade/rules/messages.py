@@ -9,8 +9,6 @@ from appliance.frozen import frozen
 from appliance.ha.model.checks import Check
 
 TRIAL_LIMIT_S = 30.0
-DIGESTS_FORMAT = 4
-"""From this state format on, every member knows CheckRollback, CopyToKept and the marks of schema changes."""
 EXAMINE_LIMIT_S = 7 * 86400.0
 """Only the connection of a request has this timeout. The members end checks that stand still."""
 
@@ -50,9 +48,8 @@ class MatchKept:
     database: str
     sequences: tuple[tuple[str, ...], ...]
     """the arguments of setval()"""
-    counts: Mapping[str, str] = field(default_factory=dict)
-    digested: tuple[str, ...] | None = None
-    """the relations whose digests it returns; None from release 0.3.0"""
+    digested: tuple[str, ...] = ()
+    """the relations whose digests it returns"""
 
 
 @frozen
@@ -71,8 +68,7 @@ class CopyToKept:
 class KeptMatched:
     reason: str = ""
     """why it does not match"""
-    digests: Mapping[str, str] | None = None
-    """None from release 0.3.0"""
+    digests: Mapping[str, str] = field(default_factory=dict)
 
 
 @frozen

@@ -7,7 +7,6 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.generation import restored_document
 from appliance.features.upgrade.rules.admission import UpgradeRequest, plan_of
 from appliance.features.upgrade.rules.messages import (
-    DIGESTS_FORMAT,
     TRIAL_LIMIT_S,
     CheckRollback,
     CheckUpgrade,
@@ -94,7 +93,7 @@ def _try_rollback(request: UpgradeRequest, state: ClusterState, cluster: Cluster
     if upgrade.plan.subscribes:
         detail = "subscriptions do not receive again what the new version has applied; resynchronize their tables"
         return (Check("upgrade.subscription", "", True, detail),)
-    if request.allow_data_loss or not upgrade.diverged or not state.primary or state.format < DIGESTS_FORMAT:
+    if request.allow_data_loss or not upgrade.diverged or not state.primary:
         return ()
     checks = _ask(cluster, (state.primary,), CheckRollback())[state.primary].checks
     if first_failed(checks) is not None:

@@ -11,7 +11,6 @@ from appliance.features.upgrade import statistics
 from appliance.features.upgrade.current.rounds import JOB, VIEWS_JOB, Rounds
 from appliance.features.upgrade.jobs.server import Server
 from appliance.features.upgrade.rules.messages import (
-    DIGESTS_FORMAT,
     AskBundle,
     CheckRollback,
     CheckUpgrade,
@@ -93,16 +92,11 @@ class UpgradeService(Service):
         return None
 
     def _check(self, question: CheckUpgrade | CheckRollback) -> UpgradeChecked:
-        if isinstance(question, CheckRollback):
-            found = list(self._current.check_rollback(question))
-        elif question.keep_current and self.node.cluster.view().state.format < DIGESTS_FORMAT:
-            found = [
-                (False, f"--keep-current needs state format {DIGESTS_FORMAT}; upgrade pg-appliance on every member")
-            ]
-        else:
+        if isinstance(question, CheckUpgrade):
             shown = self.runtime.snapshot
             is_needed = shown is not None and members_need_module(shown.state, shown.policy, shown.reports)
             return self._host.check(question, needs_session_module=is_needed)
+        found = self._current.check_rollback(question)
         return UpgradeChecked(tuple(Check("upgrade.keep_current", self.node.config.name, *each) for each in found))
 
     def _run_job(self, asked: PerformStep) -> Built | None:

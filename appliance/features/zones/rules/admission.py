@@ -11,7 +11,7 @@ from appliance.cluster.zones.steps import out_refused
 from appliance.frozen import frozen
 from appliance.ha.admission.maintenance import why_commits_would_block
 from appliance.ha.admission.protections import unlogged_tables
-from appliance.ha.admission.spec import ADMIN, ZONES, OperationSpec, RequestContext
+from appliance.ha.admission.spec import ADMIN, OperationSpec, RequestContext
 from appliance.ha.election.eligibility import describe, initialised_check, switchover_checks
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check, refusal
@@ -92,12 +92,12 @@ ZONE = OperationSpec(
     _zone_checks,
     lambda asked, context: SetZoneOut(asked.zone, asked.out, context.order),
     conflicts=_zone_conflicts,
-    needs=(ADMIN, ZONES),
+    needs=(ADMIN,),
 )
 DROP_LOST = OperationSpec(
     DropLostRequest,
     _drop_checks,
     lambda _, context: DropLost(_kept(context), context.order),
     conflicts=conflicts.NONE,
-    needs=(ADMIN, ZONES),
+    needs=(ADMIN,),
 )

@@ -5,7 +5,6 @@ from collections.abc import Mapping
 from appliance.cluster import data_loss
 from appliance.cluster.config import stored_policy
 from appliance.cluster.sites.roles import follows
-from appliance.cluster.sites.values import FACTS_SINCE_FORMAT
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
 from appliance.frozen import replace
@@ -22,7 +21,7 @@ def progress_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Progr
     progress = _of_leader(state, fresh)
     if state.site is not None and state.site.gave_up and state.standby is not None and not state.standby.adopted:
         return replace(progress, position=None)  # it may be that of this site's own last primary
-    if state.format >= FACTS_SINCE_FORMAT and stored_policy(state.config).backup.enabled:
+    if stored_policy(state.config).backup.enabled:
         primary, catalog = primary_report(state, fresh) if state.primary else None, state.backups.catalog
         progress = replace(progress, stanza=state.backups.stanza, archived=primary.archived if primary else None)
         progress = replace(progress, windows=catalog.windows[-5:] if catalog else ())

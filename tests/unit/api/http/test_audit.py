@@ -39,7 +39,7 @@ def api(served):
 
 
 def change(node, *commands):
-    node.value = replace(node.value, state=after(replace(node.value.state, format=5), *commands))
+    node.value = replace(node.value, state=after(node.value.state, *commands))
 
 
 def bearer(scope):

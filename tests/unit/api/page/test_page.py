@@ -10,14 +10,13 @@ from appliance.api.page import feed
 from appliance.api.page.overview import overview
 from appliance.cluster.config import Policy
 from appliance.cluster.records import Change
-from appliance.cluster.state import ClusterState
 from appliance.cluster.values import SyncSet, SyncVersion
 from appliance.ha.model.observation import SenderSeen
 from appliance.ha.model.reports import ReportSeen
 from appliance.status.cluster import cluster_view
 from tests.unit.api.building import HISTORY, LSN, TAKEN_S, published, raft, report, state
 from tests.unit.api.conftest import TOKEN
-from tests.unit.cluster.building import REST
+from tests.unit.cluster.building import REST, new_state
 
 
 def waiting_for(*names, k=1, **changes):
@@ -81,7 +80,7 @@ def test_leadership_begins_with_who_was_primary_thirty_days_ago():
 
 
 def test_a_node_that_knows_nothing_yet_has_an_overview():
-    shown = overview(published(state=ClusterState(), reports={}), TAKEN_S)
+    shown = overview(published(state=new_state(), reports={}), TAKEN_S)
     assert (shown.summary, shown.members, shown.connections) == ("critical · no primary", (), {})
 
 

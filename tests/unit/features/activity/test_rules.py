@@ -109,7 +109,7 @@ def test_a_finding_that_flaps_for_a_day_causes_few_events(period_s):
 
 
 def test_findings_never_push_other_events_out_of_the_list():
-    present = after(state(format=5), SetConfig(state().config.version, {"ttl": 8}))
+    present = after(state(), SetConfig(state().config.version, {"ttl": 8}))
     began = NoteFindings(began=(OpenFinding("locks.queue", "pg1", "critical", "2027-01-01T00:00:00Z", "why"),))
     ended = NoteFindings(ended=(EndedFinding("locks.queue", "pg1", "2027-01-01T00:01:00Z"),))
     twice = after(present, began, began, ended, ended)

@@ -8,7 +8,6 @@ import pytest
 from appliance.cluster.backup.values import Target
 from appliance.cluster.commands import AdvanceOperation, SetMaintenance, SetTags
 from appliance.cluster.records import Config, Phase, Right
-from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.features.backup.rules.admission import BackupRequest, DrillRequest, RestoreRequest, candidates
 from appliance.features.backup.rules.messages import BackupAnswer
@@ -22,7 +21,19 @@ from appliance.ha.model.replicas import Replicas
 from appliance.ha.model.requests import Bootstrap, Pause
 from appliance.node.runtime.cluster_access import Unanswered
 from tests.unit.cluster.backups import CATALOG, NOW_S, ORDER, after, backup, enabled, restored, staging
-from tests.unit.cluster.building import AT, LSN, PLAN, REST, member, state, sync, vacant, with_members, working
+from tests.unit.cluster.building import (
+    AT,
+    LSN,
+    PLAN,
+    REST,
+    member,
+    new_state,
+    state,
+    sync,
+    vacant,
+    with_members,
+    working,
+)
 from tests.unit.ha.building import ALL, heard, report
 
 ARCHIVING = ALL | heard(report("pg1", archived=Archived(2, LSN)))
@@ -61,7 +72,7 @@ def test_an_admitted_request_is_applied(wish, present):
 @pytest.mark.parametrize(
     ("wish", "arguments", "code"),
     [
-        (BackupRequest(), (state(format=2),), "backup.disabled"),
+        (BackupRequest(), (state(),), "backup.disabled"),
         (BackupRequest(), (enabled(stanza=""),), "backup.disabled"),
         (BackupRequest(), (enabled(), ALL), "backup.not_archiving"),
         (BackupRequest(), (enabled(vacant()),), "backup.not_archiving"),
@@ -70,7 +81,7 @@ def test_an_admitted_request_is_applied(wish, present):
         (DrillRequest(), (enabled(catalog=replace(CATALOG, windows=())),), "backup.none"),
         (DrillRequest(), (enabled(vacant()), {}), "member.unreachable"),
         (RESTORE, (enabled(), ARCHIVING, Right.OPERATE), "access.right"),
-        (RESTORE, (state(format=2),), "backup.disabled"),
+        (RESTORE, (state(),), "backup.disabled"),
         (RESTORE, (enabled(state(config=Config(1, {"databases": {"d": {"absent": True}}}))),), "restore.absent"),
         (RESTORE, (enabled(), {}), "restore.member"),
         (replace(RESTORE, member="pg9"), (enabled(),), "restore.member"),
@@ -106,7 +117,7 @@ def test_a_restore_needs_a_known_way_back_for_a_member_that_fits_only_in_place(p
         answer = BackupAnswer() if questions["pg3"].delta else BackupAnswer("too large", "restore.space")
         return {"pg3": answer if responds else Unanswered("timed out")}
 
-    given = context(replace(present, format=4), with_free(pg1=1 << 50, pg3=0))
+    given = context(present, with_free(pg1=1 << 50, pg3=0))
     cluster = SimpleNamespace(ask_each=ask_each)
     (check,) = ways_back(PLAN, "pg2", given, cluster, unproven=False, until_s=0.0)
     assert (check.ok, words in check.detail) == (ok, True)
@@ -155,5 +166,5 @@ def test_r19_a_pause_is_refused_during_a_restore():
 @pytest.mark.parametrize("stanza", ["", "old"])
 def test_a_new_cluster_is_not_restored_with_a_configuration_that_drops_a_database(stanza):
     wish = Bootstrap("pg1", "new", {"databases": {"shop": {"absent": True}}}, stanza=stanza)
-    found = refusals(wish, replace(ClusterState(), format=2, members=state().members))
+    found = refusals(wish, new_state(members=state().members))
     assert ("restore.absent" in found) == bool(stanza)

@@ -132,7 +132,7 @@ def test_a_damaged_newest_backup_is_reported_and_replaced():
     damage = (Damage(BACKUP.label, "files", "why"),)
     assert [p.code for p in cluster_view(shown(damage=damage), TAKEN_S).problems] == ["backup.damaged"]
     assert "backup_last_success_timestamp_seconds" not in gauges(shown(damage=damage))
-    (begun,) = planned(after(replace(enabled(), format=3), NoteAssessedCatalog(STANZA, 1, CATALOG, damage)))
+    (begun,) = planned(after(enabled(), NoteAssessedCatalog(STANZA, 1, CATALOG, damage)))
     assert (begun.kind, begun.task.full) == (OperationKind.BACKUP, True)
 
 
@@ -144,7 +144,7 @@ def test_invalid_pages_do_not_fill_the_repository_with_retries():
 
 
 def test_an_expiry_excludes_other_tasks_and_yields_to_a_restore():
-    present, fields = replace(enabled(), format=3), ("e1", OperationKind.EXPIRE, Task("pg1"), ORDER)
+    present, fields = enabled(), ("e1", OperationKind.EXPIRE, Task("pg1"), ORDER)
     assert refusal(present, BeginTask(*fields)) == "operation.kind"
     assert refusal(after(present, restore()), BeginRepositoryTask(*fields)) == "operation.running"
     assert refusal(expiring := after(present, BeginRepositoryTask(*fields)), backup()) == "operation.running"
@@ -159,7 +159,7 @@ def test_a_pin_keeps_a_backup_and_its_base_from_every_expiry():
         assert Retention(assessed(), chains, {}, frozenset(pinned)).outdated(1e9) == expired
     with pytest.raises(ExpiryError, match="backup B is pinned"):
         Retention(assessed(), chains, {}, frozenset("B")).named("A")
-    present = replace(enabled(), format=3)
+    present = enabled()
     for kind, pinned in ((OperationKind.PIN, ("A",)), (OperationKind.UNPIN, ())):
         present = after(present, BeginRepositoryTask(kind, kind, Task("pg1", key="A"), ORDER))
         present = after(present, EndTask(kind, Attempt(True, 0, 0, "")))
@@ -172,14 +172,14 @@ def test_a_scheduled_verification_needs_format_3_and_runs_once():
     document = {**before.config.document, "backup": {**before.config.document["backup"], "verify": "hourly"}}
     change = SetConfig(before.config.version, document)
     assert refusal(before, change) == "config.invalid"
-    (begun,) = planned(present := after(replace(before, format=3), change))
+    (begun,) = planned(present := after(before, change))
     present = after(after(present, begun), EndTask(begun.id, Attempt(False, 0, 0, "damaged")))
     assert (present.backups.last_verify.message, refusal(present, replace(begun, id="b"))) == ("damaged", "backup.due")
     assert not planned(present)
 
 
 def test_a_moved_repository_inherits_no_verification_and_no_pin():
-    before = replace(enabled(pinned=("A",), last_verify=Attempt(True, 0, 0, "")), format=3)
+    before = enabled(pinned=("A",), last_verify=Attempt(True, 0, 0, ""))
     document = {**before.config.document, "backup": {"enabled": False}}
     backups = after(before, SetConfig(before.config.version, document)).backups
     assert (backups.pinned, backups.last_verify) == ((), None)

@@ -29,7 +29,7 @@ def test_a_linked_group_is_restored_only_with_an_accepted_loss(linked):
 
 
 def test_each_restore_is_acknowledged_separately():
-    present = replace(coordinator(), format=3)
+    present = coordinator()
     assert refusals(AcknowledgeRequest(), present) == ["citus.unknown"]
     present = restored_worker(present, 5)
     assert lone_restores(present) == {"group1": 5}
@@ -41,7 +41,7 @@ def test_each_restore_is_acknowledged_separately():
 
 
 def test_restores_before_the_link_do_not_count():
-    alone = replace(enabled(group(0), restored_timeline=2), format=3)
+    alone = enabled(group(0), restored_timeline=2)
     assert lone_restores(after(alone, invitation(alone, "group1"), acceptance(group(1, restored_timeline=5)))) == {}
 
 

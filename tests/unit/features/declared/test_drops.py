@@ -25,14 +25,14 @@ from tests.unit.cluster.building import AT, appoint, contested, state, sync, vac
 
 PATH = ("databases", "shop")
 ABSENT = {"databases": {"shop": {"absent": True}}}
-START = state(format=3)
+START = state()
 DROP = Drop(PATH, "16400", START.config.version + 1)
 FOUND = FoundObjects((FoundObject(PATH, DROP.identity, " with 7 MB"),))
 
 
 def pending(present=START):
     config = replace(present.config, document={**present.config.document, **ABSENT})
-    return replace(present, format=3, config=config, drops=(DROP,))
+    return replace(present, config=config, drops=(DROP,))
 
 
 def configured(present, document):
@@ -66,7 +66,7 @@ def test_a_request_records_the_object_that_the_primary_has_found():
     [
         (START, FoundObjects()),
         (START, FOUND, "rollback to version 1"),
-        (replace(standbys.following(), format=3),),
+        (standbys.following(),),
         (configured(START, ABSENT),),
     ],
 )
@@ -76,7 +76,7 @@ def test_an_entry_that_is_not_for_a_present_object_drops_nothing(case):
     assert all(check.ok and "drops nothing" in check.detail for check in checks)
 
 
-@pytest.mark.parametrize("case", [(vacant(format=3),), (vacant(format=2),), (START, FoundObjects(problem="down"))])
+@pytest.mark.parametrize("case", [(vacant(),), (START, FoundObjects(problem="down"))])
 def test_a_drop_is_refused_while_its_object_is_unknown(case):
     assert [(check.code, check.ok) for check in asked(*case)[1]] == [("declared.unverified", False)]
 
@@ -110,7 +110,7 @@ def test_an_upgrade_rollback_cancels_a_drop():
 
 
 def test_before_format_3_only_a_new_entry_is_left_to_the_primary():
-    old = state(format=2)
+    old = state()
     command, _ = asked(old)
     new = after(old, command)
     assert not isinstance(command, DeclareDrops)
@@ -120,7 +120,7 @@ def test_before_format_3_only_a_new_entry_is_left_to_the_primary():
 
 
 def test_the_dry_run_of_a_replacement_names_what_it_gives_up():
-    present = state(format=3, config=Config(1, {"slots": {"far": {}}, "backup": {"enabled": True, "keep": "90d"}}))
+    present = state(config=Config(1, {"slots": {"far": {}}, "backup": {"enabled": True, "keep": "90d"}}))
 
     def losses(document):
         checks = config_checks(present, document, None, Right.ADMIN)
@@ -129,7 +129,7 @@ def test_the_dry_run_of_a_replacement_names_what_it_gives_up():
     assert losses({}) == ["DROPS slots.far", "STOPS backups"]
     assert losses({"slots": {"far": {}}, "backup": {"enabled": True}}) == ["SHORTENS backup.keep"]
     assert losses(present.config.document) == []
-    present = state(format=4, config=Config(1, {"commit_wait": "auto"}))
+    present = state(config=Config(1, {"commit_wait": "auto"}))
     assert [losses(each) for each in ({}, {"commit_wait": "off"}, {"commit_wait": "required"})] == [
         [],
         ["STOPS commit_wait"],

@@ -2,7 +2,6 @@
 
 import json
 import random
-from dataclasses import replace
 
 import pytest
 
@@ -97,7 +96,7 @@ def test_an_entry_that_a_patch_names_is_declared(present, patch, result):
 
 @pytest.mark.parametrize("key", ["roles", "databases"])
 def test_a_change_needs_the_scope_admin(key):
-    state = replace(published().state, format=2)
+    state = published().state
     for right, refused in ((Right.ADMIN, []), (Right.OPERATE, ["access.right"])):
         checks = config_checks(state, {**state.config.document, key: ["shop"]}, None, right)
         assert [check.code for check in checks if not check.ok] == refused

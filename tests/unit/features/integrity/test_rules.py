@@ -151,7 +151,7 @@ def test_the_stored_runs_are_few_and_cover_every_block():
 
 
 def test_a_result_counts_only_for_its_epoch_and_directory_and_makes_the_member_unfit():
-    running, note = apply(state(format=4), BEGIN).state, NoteDamage("v1", 4, {"pg2": damaged("pg2")}, 1.0)
+    running, note = apply(state(), BEGIN).state, NoteDamage("v1", 4, {"pg2": damaged("pg2")}, 1.0)
     assert running.under_way == ()
     assert apply(running, replace(note, epoch=3)).refused
     assert apply(running, replace(note, members={"pg2": damaged("pg3")})).refused
@@ -173,7 +173,7 @@ def _due(present, now_s):
 
 
 def test_a_scheduled_time_is_used_once_and_not_before_the_schedule_was_set():
-    present = state(format=4, config=Config(1, {"integrity": {"verify": "daily 03:00"}}, "1970-01-11T04:00:00+00:00"))
+    present = state(config=Config(1, {"integrity": {"verify": "daily 03:00"}}, "1970-01-11T04:00:00+00:00"))
     assert _due(present, 10.5 * DAY_S) is None
     begun = apply(present, _due(present, 11.5 * DAY_S)).state
     assert apply(begun, BEGIN).state.page_check.id == "v1"
@@ -182,7 +182,7 @@ def test_a_scheduled_time_is_used_once_and_not_before_the_schedule_was_set():
 
 def test_automatic_repair_stops_on_a_failing_disk():
     members = {"pg2": damaged("pg2", episodes_s=(1.0, 2.0, 3.0)), "pg3": damaged("pg3", episodes_s=(3.0,))}
-    present = state(format=4, config=Config(1, {"integrity": {"repair": "auto"}}), integrity=Integrity(members=members))
+    present = state(config=Config(1, {"integrity": {"repair": "auto"}}), integrity=Integrity(members=members))
     assert _due(present, DAY_S).scope.members == ("pg3",)
     assert _due(replace(present, config=Config(1, {})), DAY_S) is None
 
@@ -193,7 +193,7 @@ def test_members_that_differ_are_not_repaired_automatically_and_keep_their_versi
         return name, MemberDamage(f"inc-{name}", (file,))
 
     members = dict([side("pg1", "unconfirmed", 90), side("pg2", "unconfirmed", 90), side("pg3", "differs", 0)])
-    running = apply(state(format=4, config=Config(1, {"integrity": {"repair": "auto"}})), BEGIN).state
+    running = apply(state(config=Config(1, {"integrity": {"repair": "auto"}})), BEGIN).state
     noted = replace(apply(running, NoteDamage("v1", 4, members, 1.0)).state, operations=())
     assert _due(noted, DAY_S) is None
     assert [len(with_known_damage(Health(), noted, name).faults) for name in members] == [0, 0, 1]

@@ -103,14 +103,14 @@ def test_a_failover_is_no_planned_stop(kind, drains):
 
 
 def test_the_other_site_cannot_revive_a_revoked_token():
-    web, empty = RouterToken("1", "web", ("app",), "d"), state(format=4)
+    web, empty = RouterToken("1", "web", ("app",), "d"), state()
 
     def store(present, own):
         return router_tokens.store(present, router_tokens.command_for(present, own, None, Order()))
 
     valid = store(empty, *router_tokens.missing(empty, [web]))
     revoked = store(valid, *router_tokens.missing(valid, [replace(web, revoked=True)]))
-    assert router_tokens.missing(revoked, [web]) == router_tokens.missing(state(format=3), [web]) == []
+    assert router_tokens.missing(revoked, [web]) == []
     assert store(revoked, web).startswith("router.exists")
 
 

@@ -160,7 +160,7 @@ class Declared(Scenario):
 
     def set_up(self):
         document = {"roles": {"shop": {"password": "generated"}}, "databases": {"old": {"absent": True}}}
-        self.change(state(format=3, config=Config(4, document), drops=(Drop(("databases", "old"), "16400", 4),)))
+        self.change(state(config=Config(4, document), drops=(Drop(("databases", "old"), "16400", 4),)))
         self.patch(declared_catalog, "path_for_triggers", nullcontext)
         self.patch(converge, "ask_long", self._alter)
         self.patch(Round, "run", lambda work, _: self._round(work))
@@ -215,7 +215,6 @@ class Slots(Scenario):
     feature = "slots"
 
     def set_up(self):
-        self.change(format=3)
         self.snapshot = seen(self.snapshot, directory=replace(self.snapshot.seen.directory, incarnation="inc-pg1"))
         self.snapshot = seen(self.snapshot, logical=replace(self.snapshot.seen.logical, present=frozenset({"cdc"})))
         self.snapshot = replace(self.snapshot, report=replace(self.snapshot.report, postmaster_start=""))
@@ -425,7 +424,7 @@ class Integrity(Scenario):
 
     def set_up(self):
         self.script(integrity, "verify", integrity.Result(True, "no damage", complete=True))
-        self.change(format=4, config=Config(2, {**self.state.config.document, "integrity": {"verify": "hourly"}}))
+        self.change(config=Config(2, {**self.state.config.document, "integrity": {"verify": "hourly"}}))
 
     def is_done(self):
         return self.state.integrity.last_verify is not None
@@ -442,7 +441,7 @@ class Withdrawals(Scenario):
         self.script(withdrawal_catalog, "read_roles", (roles, {}))
         self.script(withdrawal_catalog, "withdraw")
         self.answers[withdrawal_rules.AskRolesRecord] = lambda *_: self.act("fetch", b"")
-        self.change(format=5, access=replace(self.state.access, unchecked_epoch=self.state.epoch))
+        self.change(access=replace(self.state.access, unchecked_epoch=self.state.epoch))
 
     def is_done(self):
         return not self.state.access.unchecked_epoch
@@ -459,7 +458,6 @@ class Activity(Scenario):
             activity_sql, "read_sample", lambda *_, **__: self.act("sample", replace(row_queue(3, 20.0), totals=totals))
         )
         self.answers[KeepSummary] = lambda *_: None
-        self.change(format=5)
         self.snapshot = replace(self.snapshot, raft=replace(self.snapshot.raft, role="leader"))
 
     def tick(self):
@@ -529,7 +527,7 @@ class ArchiveReplay(Scenario):
         self.script(replay_service.archive_search, "search_archives", replay_service.Search(ArchiveEnd()))
         epoch = self.state.epoch + 1
         replay = replay_values.ArchiveReplay(self.state.appointment.epoch, epoch, "pg1", Position(1, LSN))
-        self.change(format=5, epoch=epoch, election=Election(epoch, "forced"), archive_replay=replay)
+        self.change(epoch=epoch, election=Election(epoch, "forced"), archive_replay=replay)
 
     def is_done(self):
         return self.state.archive_replay.found is not None

@@ -103,7 +103,7 @@ def test_an_election_during_a_round_stops_its_next_statement(begin):
 @pytest.mark.parametrize("end", [lambda node: node.restart(), lambda node: node.elect("pg1")])
 def test_a_drop_that_activates_the_service_before_format_3_ends_with_the_process_or_epoch(begin, end):
     node = begin(Declared)
-    node.change(state(format=2))
+    node.change(state())
     node.run(1)
     configure(node, {"databases": {"old": {"absent": True}}})
     node.run()

@@ -41,7 +41,7 @@ CLOCKS = pytest.mark.parametrize(
 def test_a_router_token_is_revoked_by_the_time_of_most_members(begin, measured_s, expires):
     node = begin(Router)
     terms = {"id": RouterTokenTerms("admin", "", (), expires_unix_s=NOW_S + DAY_S)}
-    node.change(format=5, router_tokens=(RouterToken("id", "app", "digest", ("app",)),), router_token_terms=terms)
+    node.change(router_tokens=(RouterToken("id", "app", "digest", ("app",)),), router_token_terms=terms)
     node.snapshot = with_clocks(node.snapshot, MONTH_S, *measured_s)
     node.scripts = {"router hub": lambda _: 60.0, "router roles": lambda _: 60.0}
     node.run(1)
@@ -49,7 +49,7 @@ def test_a_router_token_is_revoked_by_the_time_of_most_members(begin, measured_s
 
 
 def keeping(node, artifact):
-    node.change(format=5, backups=replace(node.state.backups, artifacts=(artifact,)))
+    node.change(backups=replace(node.state.backups, artifacts=(artifact,)))
     node.run()
     return node.service._context
 

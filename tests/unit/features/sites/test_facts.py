@@ -47,7 +47,7 @@ CITUS = {"citus": {"group": 0, "database": "shop"}}
 
 
 def with_link(present):
-    return replace(present, format=3, links=sites.linked().links, site=sites.linked().site, authorities=sites.EAST)
+    return replace(present, links=sites.linked().links, site=sites.linked().site, authorities=sites.EAST)
 
 
 def checks(request, present, reports=STANDBYS, **known):

@@ -32,12 +32,12 @@ PROMOTE = ForceTerm(2, stopped=True)
 
 
 def standby_site(document):
-    return replace(sites.following(), format=3, config=Config(1, document))
+    return replace(sites.following(), config=Config(1, document))
 
 
 def owner(document, version=1):
     site = replace(sites.linked().site, term=Term(2, "east", Cause.SWITCHOVER))
-    return replace(sites.linked(), format=3, site=site, config=Config(version, document))
+    return replace(sites.linked(), site=site, config=Config(version, document))
 
 
 def note(document, version=1):
@@ -117,7 +117,6 @@ def test_the_settings_are_sent_once_and_only_between_sites_of_format_3():
     (command,) = plan(now(asker, peer=answered(asker, sender))).commands
     assert command == note({"roles": ["app"]})
     assert answered(after(asker, command), sender).settings is None
-    assert answered(replace(asker, format=2), sender) == answered(asker, replace(sender, format=2)) == Progress()
 
 
 def test_a_switchover_waits_until_the_last_change_is_copied():

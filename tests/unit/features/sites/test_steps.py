@@ -95,7 +95,7 @@ def test_a_primary_without_a_deadline_is_not_reported_as_fenced():
 
 
 def test_a_higher_term_closes_an_open_election():
-    electing = replace(contested(), format=2, links=linked().links, site=linked().site, authorities=sites.EAST)
+    electing = replace(contested(), links=linked().links, site=linked().site, authorities=sites.EAST)
     assert after(electing, TakeTerm(Term(2, "west", Cause.FAILOVER))).election is None
 
 

@@ -18,7 +18,7 @@ def keeping(*slots, base=None, **changes):
     """Return the cluster in format 2 with these slots, or with `cdc`."""
     kept = {slot.name: slot for slot in slots or (CDC,)}
     logical = LogicalSlots(kept, max(slot.number for slot in kept.values()))
-    return replace(base or state(), **{"format": 2, "logical_slots": logical, **changes})
+    return replace(base or state(), **{"logical_slots": logical, **changes})
 
 
 def copy(readiness=Readiness.READY, of=CDC, **changes):

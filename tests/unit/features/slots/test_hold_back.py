@@ -12,8 +12,8 @@ from tests.unit.cluster.building import LSN, sync, synchronous
 from tests.unit.features.slots.building import keeping
 from tests.unit.ha.building import WAITING, instance, primary, senders, slots_of
 
-ONE = synchronous(format=2)
-TWO = synchronous(sync(2, "pg2", "pg3"), format=2)
+ONE = synchronous()
+TWO = synchronous(sync(2, "pg2", "pg3"))
 SENDERS = (*senders("pg2", flushed_lsn=LSN - 8), *senders("pg3"))
 
 

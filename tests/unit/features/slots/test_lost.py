@@ -62,12 +62,12 @@ def test_a_slot_of_a_new_cluster_or_a_later_declaration_is_created(number):
 )
 def test_no_copy_survives_when_the_data_go_back(base, command):
     old = copies.LocalSlot("cdc", SPEC, OID, LSN, mark=copies.Mark(CDC.id, CDC.number))
-    found = replace(survey(after(keeping(base=base, format=3), command)), slots={"cdc": old})
+    found = replace(survey(after(keeping(base=base), command)), slots={"cdc": old})
     assert (copies.fate(found, old), list(found.kept)) == (copies.Fate.DROP, ["cdc"])
     assert after(keeping(base=base), command).logical_slots == keeping().logical_slots
 
 
 def test_a_rollback_before_any_write_keeps_the_slots():
     base = upgrades.phases()[-2]
-    present = keeping(base=base, format=3, upgrade=replace(base.upgrade, opened=False))
+    present = keeping(base=base, upgrade=replace(base.upgrade, opened=False))
     assert after(present, upgrades.COMMANDS[-1]).logical_slots == present.logical_slots

@@ -39,7 +39,7 @@ CRASHED = after(demoting(), Release(4, "pg1", "PostgreSQL ended"))
         (following(), AdoptHistory(5, 1, 3, ANCESTORS), "standby.stage"),
         (following(), AdoptHistory(5, 2, 1, ()), "source.behind"),
         (following(), AdoptHistory(5, 2, 2, ANCESTORS), "timeline.parent"),
-        (vacant(format=2), configure(vacant(), SECTION), "cluster.no_primary"),
+        (vacant(), configure(vacant(), SECTION), "cluster.no_primary"),
         (replace(standbys.writable(), pause=REST), configure(vacant(), SECTION), "cluster.paused"),
         (replace(following(), reclone=frozenset(NAMES)), configure(following(), None), "candidate.no_data"),
     ],

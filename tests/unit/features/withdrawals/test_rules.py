@@ -6,7 +6,7 @@ from appliance.features.withdrawals.rules import Record, Roles, is_ahead
 from appliance.frozen import replace
 from tests.unit.cluster import backups
 
-RESTORED = backups.after(replace(backups.stopped(), format=5), backups.Restored("r1", ""))
+RESTORED = backups.after(backups.stopped(), backups.Restored("r1", ""))
 FORK = RESTORED.history[-1].start
 
 

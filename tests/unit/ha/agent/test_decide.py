@@ -22,7 +22,6 @@ from appliance.cluster.commands import (
 )
 from appliance.cluster.records import Change, Config, HistoryEntry, Lost, OperationKind, Phase
 from appliance.cluster.standby.commands import AdoptHistory
-from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.values import Stage
 from appliance.cluster.values import Bootstrap, LeaseStatus, NodeRole, Position, Timeline
 from appliance.cluster.zones.values import Zones
@@ -97,6 +96,7 @@ from tests.unit.cluster.building import (
     REST,
     SWITCH,
     member,
+    new_state,
     state,
     sync,
     synchronous,
@@ -147,7 +147,7 @@ NEW_PRIMARY = primary(
     switch={3: Position(2, LSN + 8)},
 )
 MOVING = state(operations=(operation(Phase.STOPPING),))
-BOOTSTRAPPING = ClusterState(members={"pg1": member("pg1", incarnation="")}, bootstrap=Bootstrap("pg1"))
+BOOTSTRAPPING = new_state(members={"pg1": member("pg1", incarnation="")}, bootstrap=Bootstrap("pg1"))
 FRESH = primary(
     directory=directory(kind=DirectoryKind.MISSING), notes=Notes(), lease=None, postmaster=None, instance=None
 )
@@ -289,7 +289,7 @@ CASES = {
     ),
     "keep_stopped": (HANDED_OVER, replace(OLD_PRIMARY, contact_s=60.0), []),
     "rebuild": (REBUILDING, LOST, [Rewind("pg2", 3)]),
-    "write_pages": (apply(state(format=3), VERIFY).state, stopped(standby(pages_staged=True)), [WritePages()]),
+    "write_pages": (apply(state(), VERIFY).state, stopped(standby(pages_staged=True)), [WritePages()]),
     "place_slots": (keeping(), stopped(standby(logical=LogicalSeen(fetch=Fetch.DUE))), [FetchSlots()]),
     "start_last": (HANDED_OVER, OLD_PRIMARY, []),
     "start_standby": (state(), stopped(standby()), [StartStandby("pg1")]),
@@ -505,7 +505,7 @@ def test_each_rule_answers_its_own_case(name):
         (state(), standby(), "standby of pg1"),
         (vacant(), voter(), "standby without an upstream"),
         (state(), standby(instance=None, told_upstream="10.0.0.1:5432"), "waiting for PostgreSQL to respond"),
-        (ClusterState(), FRESH, "waiting for `appliance bootstrap`"),
+        (new_state(), FRESH, "waiting for `appliance bootstrap`"),
     ],
 )
 def test_a_node_at_rest_does_nothing_and_says_what_it_is(present, seen, words):
@@ -520,12 +520,11 @@ def test_a_node_at_rest_does_nothing_and_says_what_it_is(present, seen, words):
 
 def test_r5_a_node_that_has_obeyed_a_later_epoch_waits_for_the_log():
     assert rule(state(), standby(notes=Notes(epoch=5))) == "wait_for_log"
-    assert rule(ClusterState(), standby(notes=Notes(epoch=1))) == "wait_for_log"
-    said = decide(ClusterState(), standby(notes=Notes(epoch=7)), POLICY).because
+    assert rule(new_state(), standby(notes=Notes(epoch=1))) == "wait_for_log"
+    said = decide(new_state(), standby(notes=Notes(epoch=7)), POLICY).because
     assert "notes.json is from another cluster, which had reached epoch 7" in said
     assert (
-        "waiting for the Raft log"
-        in decide(ClusterState(), standby(notes=Notes(epoch=7), contact_s=None), POLICY).because
+        "waiting for the Raft log" in decide(new_state(), standby(notes=Notes(epoch=7), contact_s=None), POLICY).because
     )
 
 
@@ -753,7 +752,7 @@ def test_a_bootstrap_over_data_is_given_up(on_disk):
 
 def test_a_new_cluster_that_cannot_be_made_is_given_up_with_the_reason():
     ended = replace(FRESH, job=job("initialise", running=False, failed=True, seconds=0.1, error="no room"))
-    elsewhere = ClusterState(members=BOOTSTRAPPING.members, bootstrap=Bootstrap("pg2"))
+    elsewhere = new_state(members=BOOTSTRAPPING.members, bootstrap=Bootstrap("pg2"))
 
     assert actions(BOOTSTRAPPING, ended) == [Propose(AbandonBootstrap("pg1", "no room"))]
     assert "no room" in decide(BOOTSTRAPPING, ended, POLICY).because

@@ -6,14 +6,13 @@ import pytest
 
 from appliance.cluster.commands import SetGuarded, SetPause, StartOperation
 from appliance.cluster.records import OperationKind, Order, Phase
-from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Rest
 from appliance.ha.agent import fencing
 from appliance.ha.agent.decide import decide
 from appliance.ha.leader.plan import plan
 from appliance.ha.model.actions import Arm, Disarm, EndStray, Propose, StartPrimary, StopMode, StopPostgres
 from appliance.ha.model.observation import LeaseSeen, Notes
-from tests.unit.cluster.building import AT, state, synchronous, with_members
+from tests.unit.cluster.building import AT, new_state, state, synchronous, with_members
 from tests.unit.ha.agent.test_decide import CASES
 from tests.unit.ha.building import POLICY, WAITING, operation, primary, situation, standby, stopped, streaming, turn
 
@@ -146,5 +145,5 @@ def test_a_primary_whose_host_is_worked_on_tries_three_times_to_hand_over():
 
 def test_r17_a_restarted_node_reads_its_log_before_it_stops_a_primary_that_was_started_by_hand():
     by_hand = stopped(primary(notes=Notes(4, 4, unguarded_epoch=4)), stray_pid=4711)
-    assert actions(ClusterState(), by_hand) == []
-    assert actions(ClusterState(), replace(by_hand, notes=Notes(4, 4))) == [EndStray(4711)]
+    assert actions(new_state(), by_hand) == []
+    assert actions(new_state(), replace(by_hand, notes=Notes(4, 4))) == [EndStray(4711)]

@@ -6,7 +6,6 @@ import pytest
 
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import AbandonBootstrap, FinishBootstrap, Rebuild, Rebuilt, Recovered, Release
-from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Bootstrap, LeaseStatus, NodeRole
 from appliance.ha.agent.decide import decide, wants_lease
 from appliance.ha.agent.votes import cast_vote
@@ -28,7 +27,7 @@ from appliance.ha.model.actions import (
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.observation import LeaseSeen, Notes
 from appliance.node.agent.report import make_report
-from tests.unit.cluster.building import LSN, appoint, member, state, vacant, vote, with_members
+from tests.unit.cluster.building import LSN, appoint, member, new_state, state, vacant, vote, with_members
 from tests.unit.ha.building import (
     APPOINTED,
     POLICY,
@@ -240,7 +239,7 @@ def test_notes_without_data_beside_them_are_not_set_aside_under_a_running_postgr
 
 
 def test_a_bootstrap_does_not_take_data_of_another_history_for_what_it_made():
-    present = ClusterState(
+    present = new_state(
         members={"pg1": member("pg1", incarnation="")}, bootstrap=Bootstrap("pg1"), recovery=LOST.recovery
     )
     made = stopped(primary(notes=Notes()), timeline=1, incarnation="inc-1", recovery=NUMBER)

@@ -235,7 +235,7 @@ def test_r12a_a_source_with_a_known_obstacle_needs_consent_on_a_tight_disk(block
     obstacles = (Alert("member.copy_blocked", "a file is not readable", ""),) if blocked else ()
     source = report("pg1", copy_bytes=1 << 30, alerts=obstacles)
     tight = report("pg3", storage=StorageSeen(PlaceSeen(free_bytes=1 << 20)))
-    found = refusals(Reinit("pg3", in_place=in_place), replace(state(), format=4), {**ALL, **heard(source, tight)})
+    found = refusals(Reinit("pg3", in_place=in_place), state(), {**ALL, **heard(source, tight)})
     assert found == ["member.no_space"] * refused
 
 
@@ -243,5 +243,5 @@ def test_r12a_a_source_with_a_known_obstacle_needs_consent_on_a_tight_disk(block
 def test_a_second_copy_is_admitted_if_it_may_fit_compressed(compresses, refused):
     source = report("pg1", copy_bytes=8 << 30)
     tight = report("pg3", storage=StorageSeen(PlaceSeen(free_bytes=1 << 30, compresses=compresses)))
-    found = refusals(Reinit("pg3"), replace(state(), format=4), heard(source, tight))
+    found = refusals(Reinit("pg3"), state(), heard(source, tight))
     assert ("member.no_space" in found) == refused

@@ -32,7 +32,7 @@ def test_a_standby_that_is_replaying_votes_its_flushed_position_after_the_grace_
 @pytest.mark.parametrize("seen", [replaying(), silent(), stopped(voter())])
 def test_an_unverified_position_comes_from_the_files(seen):
     assert votes.cast_vote(vacant(format=2), seen) is None
-    assert votes.cast_vote(vacant(format=2), replace(seen, wal_end=FROM_FILES)) == vote("pg2", FROM_FILES.lsn)
+    assert votes.cast_vote(vacant(), replace(seen, wal_end=FROM_FILES)) == vote("pg2", FROM_FILES.lsn)
 
 
 def test_a_member_that_cannot_be_promoted_does_not_vote_while_a_raft_leader_might_not_know_that():

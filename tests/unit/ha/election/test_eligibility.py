@@ -4,12 +4,11 @@ from dataclasses import replace
 
 import pytest
 
-from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, NodeRole
 from appliance.ha.election.eligibility import candidate_checks, confirmed_check, failover_checks, switchover_checks
 from appliance.ha.model.checks import Check, refusal
 from appliance.ha.model.observation import SenderSeen, WatchdogSeen
-from tests.unit.cluster.building import LIMIT, LSN, contested, member, state, vacant, with_members
+from tests.unit.cluster.building import LIMIT, LSN, contested, member, new_state, state, vacant, with_members
 from tests.unit.ha.building import ALL, POLICY, WAITING, heard, operation, report
 
 NO_DEVICE = WatchdogSeen("/dev/watchdog", required=True, problem="/dev/watchdog: absent")
@@ -36,7 +35,7 @@ def test_a_witness_is_not_tried_as_the_best_candidate():
 @pytest.mark.parametrize(
     ("present", "reports", "expected"),
     [
-        (ClusterState(), ALL, ("cluster.initialised", "")),
+        (new_state(), ALL, ("cluster.initialised", "")),
         (vacant(), ALL, ("cluster.primary", "")),
         (state(operations=(operation(),)), ALL, ("operation.running", "")),
         (with_members(state(), member("pg2", NodeRole.WITNESS)), ALL, ("candidate.data", "pg2")),

@@ -24,7 +24,7 @@ END = Position(2, LSN + 5000)
 def with_archive(**changes):
     present = synchronous()
     document = {**present.config.document, "postgresql": {"recovery_conf": {"restore_command": "cp /a/%f %p"}}}
-    return electing(replace(present, format=5, config=Config(9, document), **changes), EXPIRY)
+    return electing(replace(present, config=Config(9, document), **changes), EXPIRY)
 
 
 def next_command(present):
@@ -92,7 +92,7 @@ def test_the_operator_can_replace_a_running_replay_by_a_failover_without_it():
         accepted = AcceptedLoss(Position(2, LSN), Position(2, LSN))
         start = StartOperation(name, OperationKind.FAILOVER, "me", "", "pg2", present.appointment.epoch, AT)
         start = replace(start, allow_data_loss=True, accepted=accepted)
-        return apply(present, with_request(present, start, name, Failover("pg2", allow_data_loss=True, **options)))
+        return apply(present, with_request(start, name, Failover("pg2", allow_data_loss=True, **options)))
 
     present = failover(replace(with_archive(recovery=Recovery(7, {})), format=6), "first").state
     present = applied(present, next_command(present))

@@ -23,7 +23,6 @@ from appliance.cluster.commands import (
 from appliance.cluster.config import policy_in_force
 from appliance.cluster.records import OperationKind, Phase, Standstill
 from appliance.cluster.sites.values import Cause, Term
-from appliance.cluster.state import ClusterState
 from appliance.cluster.upgrade.values import Stage
 from appliance.cluster.values import (
     ASYNCHRONOUS,
@@ -59,6 +58,7 @@ from tests.unit.cluster.building import (
     appoint,
     contested,
     member,
+    new_state,
     state,
     sync,
     synchronous,
@@ -126,13 +126,13 @@ CASES = {
     "advance_joint": replace(
         situation(joints.site_upgrade()[0][0]), linked=Linked({sites.SITE: LinkSeen(sites.card(2), silent_s=99.0)})
     ),
-    "abandon_bootstrap": situation(ClusterState(members=state().members, bootstrap=Bootstrap("pg9")), leading_s=11.0),
+    "abandon_bootstrap": situation(new_state(members=state().members, bootstrap=Bootstrap("pg9")), leading_s=11.0),
     "depose_silent_primary": situation(confirmed_s=DEPOSE_S + 0.01),
     "advance_upgrade": situation(replace(upgrades.in_stage(Stage.STOP), lease=LeaseStatus.EXPIRED)),
     "lead_standby_cluster": situation(standbys.stopped()),
     "open_election": situation(EXPIRED),
     "advance_replay": situation(
-        replace(vacant(), format=5, archive_replay=ArchiveReplay(4, 5, "pg2", Position(2, LSN), found=ArchiveEnd()))
+        replace(vacant(), archive_replay=ArchiveReplay(4, 5, "pg2", Position(2, LSN), found=ArchiveEnd()))
     ),
     "advance_operation": situation(replace(vacant(), operations=(operation(Phase.STOPPING),))),
     "advance_restore": situation(backups.stopping(vacant())),
@@ -663,7 +663,7 @@ def test_the_position_of_the_primary_is_noted_while_it_moves(present, reports, n
     [
         (state(), knowing(2, 3, 2), NAMES, [RaiseFormat(2)]),
         (state(format=2), knowing(4, 3, 5), NAMES, [RaiseFormat(3)]),
-        (state(format=2), knowing(2, 3, 2), NAMES, []),
+        (state(), knowing(2, 3, 2), NAMES, []),
         (state(), knowing(2, 1, 2), NAMES, []),
         # Who is away may come back as it was: it is waited for, until it is removed.
         (state(), knowing(2, 2), NAMES, []),

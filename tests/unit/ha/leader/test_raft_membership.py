@@ -6,7 +6,6 @@ import pytest
 
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import RemoveMember
-from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.admission.maintenance import removal_checks
 from appliance.ha.leader.raft_membership import (
@@ -20,7 +19,7 @@ from appliance.ha.leader.raft_membership import (
 from appliance.ha.model.checks import refusal
 from appliance.ha.model.replicas import Replicas, quorum_problem, seen_by
 from appliance.ha.model.reports import FRESH_S
-from tests.unit.cluster.building import NAMES, member, state, vacant, with_members
+from tests.unit.cluster.building import NAMES, member, new_state, state, vacant, with_members
 from tests.unit.ha.building import ALL, heard, operation, report
 
 THREE = Replicas("pg1", dict.fromkeys(NAMES, "voter"), frozenset(NAMES))
@@ -126,7 +125,7 @@ def test_a_replica_without_a_vote_is_never_missed():
         (state(), ALL, "pg1", "member.last_primary"),
         (vacant(), {}, "pg1", "member.last_primary"),
         (vacant(), {}, "pg3", "cluster.primary"),
-        (replace(ClusterState(), members=state().members), {}, "pg3", None),
+        (replace(new_state(), members=state().members), {}, "pg3", None),
         (state(operations=(operation(),)), DOWN, "pg3", "operation.running"),
     ],
 )

@@ -397,7 +397,7 @@ def test_a_rolling_restart_does_not_wait_for_ever_after_a_switchover(reason, det
 
 
 def test_a_primary_stops_only_once_its_restart_can_no_longer_be_cancelled():
-    present, cancel = turn(OperationKind.RESTART, "pg1", before=state(format=4)), CancelOperation("r1", "anna", AT)
+    present, cancel = turn(OperationKind.RESTART, "pg1", before=state()), CancelOperation("r1", "anna", AT)
     ready = primary(postmaster=PostmasterSeen(9e4, "old"), checkpointed_operation="r1")
     (proposal,) = decide(present, ready, POLICY).actions
     stopping, cancelled = asked(proposal.command, present), asked(cancel, present)

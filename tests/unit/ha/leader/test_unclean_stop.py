@@ -70,7 +70,7 @@ def test_the_result_of_a_switchover(formats, why, base, killed, end, phase):
 
 @pytest.mark.parametrize(("end", "phase"), [(END, Phase.DONE), (None, Phase.FAILED)])
 def test_no_text_changes_the_result(end, phase):
-    present = switching(synchronous(format=5))
+    present = switching(synchronous())
     present = elect(electing(present, replace(release(present, MISLEADING, end), reason="reworded")))
     assert result(replace(present, history=(replace(present.history[-1], reason="reworded"),)))[0] is phase
 
@@ -105,18 +105,18 @@ def test_a_crash_is_counted(number):
 def test_a_recorded_cause_overrides_the_text():
     text = "upgrade: pg1 stopped cleanly"
     assert old_texts.primary_stop(text).cause is StopCause.UPGRADE
-    assert primary_stop(applied(state(format=5), ReleaseWithCause(4, "pg1", text))) == PrimaryStop()
+    assert primary_stop(applied(state(), ReleaseWithCause(4, "pg1", text))) == PrimaryStop()
 
 
 def test_a_restart_keeps_a_kill_in_its_step():
-    present = replace(RESTARTING, format=5)
+    present = RESTARTING
     back = ALL | heard(report("pg1", postmaster_start="new", killed="it hung"))
     present = applied(present, replace(take_turns(situation(present, back)).commands[0], detail="reworded"))
     assert take_turns(situation(present, back)).commands[0].detail.endswith("on pg1 was killed because it hung")
 
 
 def test_a_slow_disk_is_named_if_the_primary_was_replaced_before_a_kill():
-    present = switching(synchronous(format=5))
+    present = switching(synchronous())
     present = elect(electing(present, release(present)))
     _, message = result_of_move(present, present.operations[0], "moved", "a write has waited")
     assert "the last WAL of pg1 is not confirmed (a write has waited)" in message

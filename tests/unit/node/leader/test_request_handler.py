@@ -11,7 +11,6 @@ import pytest
 from appliance.cluster.commands import RemoveMember, RevokeToken
 from appliance.cluster.records import AcceptedLoss, Config, JoinToken, Right
 from appliance.cluster.redaction import HIDDEN
-from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, NodeRole, Position
 from appliance.ha.model.directory_kind import DirectoryKind
 from appliance.ha.model.reports import FRESH_S, ReportSeen
@@ -21,7 +20,7 @@ from appliance.node.runtime.rpc import AskIndex, Examine, Examined, IndexAnswer,
 from appliance.status.snapshot import OperatorRequest
 from raft import Applied, Member, Members, PeerUnreachable, Refused, RequestTimeout
 from tests.unit.api.building import report
-from tests.unit.cluster.building import LSN, NAMES, contested, state, sync, synchronous
+from tests.unit.cluster.building import LSN, NAMES, contested, new_state, state, sync, synchronous
 from tests.unit.ha import building as decisions
 from tests.unit.node.building import Consensus, done
 
@@ -106,7 +105,7 @@ def test_a_node_that_has_lost_raft_leadership_during_the_checks_refuses_nothing(
 
 def test_a_bootstrap_waits_for_the_word_of_its_node(heard):
     told = {name: ReportSeen(report(name, directory=DirectoryKind.MISSING, running=False), 0.1) for name in NAMES}
-    consensus = Deciding(ClusterState(members=state().members))
+    consensus = Deciding(new_state(members=state().members))
     timer = late(heard, told)
     request = OperatorRequest("b1", "anna", Bootstrap("pg2", "shop", {"ttl": "6s"}))
 
@@ -121,8 +120,8 @@ def test_a_dry_run_of_a_bootstrap_refuses_what_its_members_cannot_do(heard):
     """Those who are up are waited for: what one says of itself may be what it cannot do without."""
     told = {name: ReportSeen(report(name, directory=DirectoryKind.MISSING, running=False), 0.1) for name in NAMES}
     heard.update(told)
-    consensus = Deciding(ClusterState(members={"pg1": state().members["pg1"]}))
-    announcing = threading.Timer(0.3, lambda: setattr(consensus, "state", ClusterState(members=state().members)))
+    consensus = Deciding(new_state(members={"pg1": state().members["pg1"]}))
+    announcing = threading.Timer(0.3, lambda: setattr(consensus, "state", new_state(members=state().members)))
     announcing.start()
     handler = RequestHandler(consensus, lambda: dict(heard))
     for count, outcome in ((2, "accepted"), (3, "refused")):
@@ -476,7 +475,7 @@ def test_a_trial_without_a_result_has_not_passed():
 
 
 def test_without_a_cluster_there_is_nothing_to_configure():
-    assert configure(Deciding(ClusterState()), {"ttl": "9s"}).code == "cluster.initialised"
+    assert configure(Deciding(new_state()), {"ttl": "9s"}).code == "cluster.initialised"
 
 
 def test_in_strict_mode_the_last_standby_is_not_removed(heard):

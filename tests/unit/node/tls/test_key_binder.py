@@ -20,7 +20,7 @@ class Member:
     """pg1 with a bound key, and a replica that applies each proposal at once."""
 
     def __init__(self, directory):
-        self.directory, self.state, self.leader = directory, state(format=5), "pg1"
+        self.directory, self.state, self.leader = directory, state(), "pg1"
         self.made = Certificates(directory / "tls", "shop")
         self.files = self.made.member("pg1")
         config = SimpleNamespace(name="pg1", cluster="shop", raft=SimpleNamespace(dir=directory))

@@ -19,7 +19,7 @@ class Port:
 
     def __init__(self, monkeypatch, directory):
         self.now_s, self.contact_s, self.leader, self.identity = 100.0, 100.0, "pg3", Identity(directory)
-        self.state = after(state(format=5), BindKey("pg2", MemberKey("k1", self.identity.public), ""))
+        self.state = after(state(), BindKey("pg2", MemberKey("k1", self.identity.public), ""))
         monkeypatch.setattr(peer_keys, "boottime_s", lambda: self.now_s)
         self.keys = PeerKeys("shop", lambda: View(self.state, 9, 1, self.leader, False, None, self.contact_s))
 

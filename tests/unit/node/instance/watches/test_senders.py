@@ -22,7 +22,7 @@ def answer(name, *, user=REPLICATION_ROLE, priority=0, slot="other"):
 
 
 def observe(watch, shown, now_s, reports=None):
-    return watch.observe(state(format=2), Policy(), shown, reports or {}, now_s)
+    return watch.observe(state(), Policy(), shown, reports or {}, now_s)
 
 
 @pytest.mark.parametrize(

@@ -1,18 +1,15 @@
-"""A restore and a restart end at least as well as in 0.4.0, which had no safeguard there: same rows, same logins."""
+"""A restore and a restart keep the rows and the logins that their safeguards have no reason to touch."""
 
 import time
 
 import psycopg
 import pytest
 
-from tests.compatibility.releases import RELEASES, NoHistoryError, install
 from tests.harness import backups
 from tests.harness.cluster import Cluster
-from tests.harness.installation import THIS
 from tests.nodes.backup.rows import now
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.slow]
-BASELINE = next(release for release in RELEASES if release.version == "0.4.0")
 MEMBERS = [f"member{number}" for number in range(20)]
 LOGINS = [*MEMBERS, "renamed", "recreated", "first", "second", "leaver", "demoted"]
 # Each table has three relations, and the exit of the session removes them one by one.
@@ -21,14 +18,6 @@ DO $$ BEGIN FOR n IN 1..1000 LOOP
   EXECUTE format('CREATE TEMP TABLE t%s_%s (id serial PRIMARY KEY, body text)', {batch}, n);
 END LOOP; END $$
 """
-
-
-@pytest.fixture
-def baseline():
-    try:
-        return install(BASELINE)
-    except NoHistoryError as error:
-        pytest.skip(str(error))
 
 
 def rows_by_login(node):
@@ -44,18 +33,15 @@ def rows_by_login(node):
     return found
 
 
-def restored_to_before_renames(cluster, installation):
+def restored_to_before_renames(cluster):
     """Return the new primary, and the output of the dry run and of the restore."""
     backups.with_backups(cluster)
-    for node in cluster:
-        node.installation = installation
     primary = backups.up(cluster)
     primary.order("CREATE TABLE public.orders AS SELECT generate_series(1, 100)")
     primary.order("CREATE ROLE team; GRANT SELECT ON public.orders TO team")
     primary.order("; ".join(f"CREATE ROLE {user} LOGIN PASSWORD '{user}-secret' IN ROLE team" for user in LOGINS))
-    if installation is THIS:
-        record = primary.directory / "roles.json"
-        cluster.wait_until(lambda: "leaver" in record.read_text(), 30, "the roles are recorded")
+    record = primary.directory / "roles.json"
+    cluster.wait_until(lambda: "leaver" in record.read_text(), 30, "the roles are recorded")
     moment = now(primary)
     primary.order(
         "ALTER ROLE team RENAME TO staff; ALTER ROLE renamed RENAME TO other;"
@@ -69,13 +55,10 @@ def restored_to_before_renames(cluster, installation):
     return cluster.primary(), " ".join(dry_run.split()), " ".join(result.split())
 
 
-def test_a_restore_to_before_renames_keeps_every_login_that_was_not_withdrawn(baseline):
+def test_a_restore_to_before_renames_keeps_every_login_that_was_not_withdrawn():
+    before = dict.fromkeys(LOGINS, 100)
     with Cluster(2) as cluster:
-        before = rows_by_login(restored_to_before_renames(cluster, baseline)[0])
-    assert before == dict.fromkeys(LOGINS, 100)
-
-    with Cluster(2) as cluster:
-        primary, dry_run, result = restored_to_before_renames(cluster, THIS)
+        primary, dry_run, result = restored_to_before_renames(cluster)
         assert rows_by_login(primary) == {user: 100 for user in before if user not in {"leaver", "demoted"}}
         for output in (dry_run, result):
             assert "leaver cannot log in" in output
@@ -85,11 +68,10 @@ def test_a_restore_to_before_renames_keeps_every_login_that_was_not_withdrawn(ba
         assert rows_by_login(primary) == before
 
 
-def restarted_beside_temporary_tables(installation):
+def restarted_beside_temporary_tables():
     """Return the unlogged rows after the restart of the only member, and the seconds that its stop took."""
     with Cluster(1) as cluster:
         (node,) = cluster
-        node.installation = installation
         parameters = node.config["bootstrap"]["config"].setdefault("postgresql", {}).setdefault("parameters", {})
         parameters["max_locks_per_transaction"] = 3000
         cluster.up().wait_whole()
@@ -105,5 +87,5 @@ def restarted_beside_temporary_tables(installation):
         return node.order("SELECT count(*) FROM public.cache")[0][0], node.logged("postgres.killed")
 
 
-def test_a_restart_waits_for_a_session_that_drops_its_temporary_tables(baseline):
-    assert restarted_beside_temporary_tables(THIS) == restarted_beside_temporary_tables(baseline) == (1000, [])
+def test_a_restart_waits_for_a_session_that_drops_its_temporary_tables():
+    assert restarted_beside_temporary_tables() == (1000, [])

@@ -1,34 +1,31 @@
-"""With any archive, a forced failover ends at least as well as in release 0.4.0, which replays none (R34, R35)."""
+"""With any archive, a forced failover keeps the standby's rows, and gains what can be replayed (R34, R35)."""
 
 import shutil
 import time
 
 import pytest
 
-from tests.compatibility.releases import RELEASES, NoHistoryError, install
 from tests.harness.backups import LIMIT_S, new_repository, run, switch_wal
 from tests.harness.cluster import NAME, Cluster
-from tests.harness.installation import UNDER_TEST
 from tests.harness.places import give
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
-(WITHOUT_REPLAY,) = (release for release in RELEASES if release.version == "0.4.0")
 FORCE = ("failover", "--to", "n2", "--allow-data-loss")
 SYNCHRONOUS_ROWS, LATER_ROWS = 1000, 900
-ALLOWED_DELAY_S = 15.0
+ALLOWED_S = 17.0
+"""A failover without a replay takes about 2 s."""
 
 
 class Scene:
     """Two data nodes and a witness. The standby has 1,000 rows in its current segment, and the archive 900 more."""
 
-    def __init__(self, cluster, installation):
+    def __init__(self, cluster):
         self.cluster = cluster
         self.archive = new_repository(cluster, "archive")
         self.program = cluster.directory / "restore"
         self.restore_with(f'cp {self.archive}/"$1" "$2"')
         store = f"cp %p {self.archive}/t && mv {self.archive}/t {self.archive}/%f"
         for node in cluster:
-            node.installation = installation
             node.config["bootstrap"]["config"]["postgresql"] = {
                 "parameters": {"archive_mode": "on", "archive_command": store},
                 "recovery_conf": {"restore_command": f"{self.program} %f %p"},
@@ -85,7 +82,7 @@ class Scene:
 
 
 FAULTS = {
-    # name: the fault, the rows beyond those of 0.4.0, and what the result says
+    # name: the fault, the rows gained from the archive, and what the result says
     "sound": (lambda scene: None, LATER_ROWS, "has replayed"),
     "zeros": (lambda scene: scene.overwrite(scene.segments[0], 0, bytes(16 << 20)), 0, "is damaged"),
     "hole": (lambda scene: scene.overwrite(scene.segments[0], 16384, bytes(8192)), 0, "differs from this member's WAL"),
@@ -105,38 +102,25 @@ FAULTS = {
 }
 
 
-def force_failover(installation, name):
-    """Return the rows afterwards, the seconds that the command took, and its output."""
+@pytest.mark.parametrize("name", FAULTS)
+def test_a_forced_failover_is_no_worse_than_without_the_replay(name, speed):
+    fault, gained_rows, result = FAULTS[name]
     with Cluster(3, roles={"n3": "witness"}) as cluster:
-        scene = Scene(cluster, installation)
+        scene = Scene(cluster)
         scene.lose_primary(with_tablespace=name.startswith("unappliable"))
-        FAULTS[name][0](scene)
+        fault(scene)
         began_s = time.monotonic()
         output = run(cluster["n2"], *FORCE, "--yes", "--cluster", NAME)
-        seconds = time.monotonic() - began_s
+        speed("the forced failover", time.monotonic() - began_s, ALLOWED_S)
         assert cluster["n2"].writable()
-        return cluster["n2"].order("SELECT count(*) FROM kept")[0][0], seconds, output
-
-
-@pytest.mark.parametrize("name", FAULTS)
-def test_a_forced_failover_is_no_worse_than_without_the_replay(name, speed, record_property):
-    try:
-        earlier = install(WITHOUT_REPLAY)
-    except NoHistoryError as error:
-        pytest.skip(str(error))
-    _, gained_rows, result = FAULTS[name]
-    rows, seconds, output = force_failover(UNDER_TEST, name)
-    earlier_rows, earlier_s, _ = force_failover(earlier, name)
-    assert (earlier_rows, rows) == (SYNCHRONOUS_ROWS, SYNCHRONOUS_ROWS + gained_rows)
-    assert result in output
-    record_property("figure", f"{name}: {rows} rows in {seconds:.1f} s; 0.4.0: {earlier_rows} in {earlier_s:.1f} s")
-    speed("the forced failover", seconds, earlier_s + ALLOWED_DELAY_S)
+        assert cluster["n2"].order("SELECT count(*) FROM kept") == [(SYNCHRONOUS_ROWS + gained_rows,)]
+        assert result in output
 
 
 @pytest.mark.parametrize("slowness", ["trickle", "latency", "after-recovery"])
 def test_a_sound_archive_keeps_its_rows_however_slow_it_is(slowness):
     with Cluster(3, roles={"n3": "witness"}) as cluster:
-        scene, survivor = Scene(cluster, UNDER_TEST), cluster["n2"]
+        scene, survivor = Scene(cluster), cluster["n2"]
         scene.lose_primary(with_tablespace=False)
         if slowness == "trickle":
             scene.trickle()

@@ -1,14 +1,12 @@
-"""A join that would revoke a needed voter ends at least as well as in 0.4.0, which revoked no key."""
+"""A join that would revoke a needed voter is refused, and writes go on."""
 
 import time
 
 import pytest
 import yaml
 
-from tests.compatibility.releases import RELEASES, NoHistoryError, install
 from tests.harness.cluster import HEAL_LIMIT_S, TTL_S, Cluster
 from tests.harness.newcomer import newcomer
-from tests.harness.node import UNDER_TEST
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(500)]
 ROWS = 20
@@ -19,7 +17,6 @@ def new_host_for(cluster, member):
     host = newcomer(cluster, "spare")
     host.config |= {"name": member.name, "members": member.config["members"], "raft": member.config["raft"]}
     host.config_file.write_text(yaml.safe_dump(host.config))
-    host.installation = member.installation
     return host
 
 
@@ -32,10 +29,8 @@ def rows_written(primary):
     return primary.sql("SELECT count(*) FROM written")[0][0]
 
 
-def prepare_replacement(cluster, installation):
+def prepare_replacement(cluster):
     """With one standby lost, join a new host under the name of the other. Return the join, for repeating it."""
-    for node in cluster:
-        node.installation = installation
     primary = cluster.up().primary()
     cluster.entrust(primary)
     cluster["n3"].lose_host()
@@ -47,19 +42,11 @@ def prepare_replacement(cluster, installation):
 
 
 def test_a_join_does_not_revoke_a_voter_that_the_quorum_needs():
-    try:
-        old = install(next(release for release in RELEASES if release.version == "0.4.0"))
-    except NoHistoryError as error:
-        pytest.skip(str(error))
     with Cluster() as cluster:
-        assert prepare_replacement(cluster, old)().returncode == 0
-        rows_before = rows_written(cluster["n1"])
-
-    with Cluster() as cluster:
-        join, primary = prepare_replacement(cluster, UNDER_TEST), cluster["n1"]
+        join, primary = prepare_replacement(cluster), cluster["n1"]
         refused = join()
         assert (refused.returncode, "start n3 first" in refused.stderr) == (4, True), refused.stderr
-        assert rows_written(primary) == rows_before == ROWS
+        assert rows_written(primary) == ROWS
         assert primary.view()["quorum"]
 
         cluster["n3"].start()
