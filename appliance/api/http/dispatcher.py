@@ -15,7 +15,7 @@ from appliance.cluster.receipts import is_known
 from appliance.cluster.records import Operation, Right
 from appliance.frozen import replace
 from appliance.ha.leader.operations import spec_of
-from appliance.ha.model.requests import Configure, Remove, extra_wait_s
+from appliance.ha.model.requests import Configure, extra_wait_s
 from appliance.status.cluster import ClusterView, cluster_view
 from appliance.status.features import FeatureCalls
 from appliance.status.repeats import REPEATED, Repeats
@@ -67,10 +67,11 @@ class Dispatcher:
         if isinstance(request, InviteRequest):
             return await self._forward(request)
         state = self.gateway.published().state
-        if (unmet := spec_of(request.wish.kind).unmet(request.wish, request.right)) is not None:
+        spec = spec_of(request.wish.kind)
+        if (unmet := spec.unmet(request.wish, request.right)) is not None:
             return OperatorAnswer("refused", request.id, unmet.code, unmet.detail)
         known = self._repeats.answer(state, request)
-        if known is not None and not (known.outcome == "accepted" and isinstance(request.wish, Remove)):
+        if known is not None and not (known.outcome == "accepted" and spec.leaving_member(request.wish)):
             return known  # only the Raft leader waits for the end of a removal
         answer = await self._forward_with_secrets(request)
         if answer.code == REPEATED:

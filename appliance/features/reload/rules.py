@@ -5,7 +5,7 @@ from typing import Literal
 from appliance.cluster.commands import StartOperation
 from appliance.cluster.records import Operation, OperationKind, RestartWish
 from appliance.frozen import frozen, replace
-from appliance.ha.admission.restart import chosen, restart_checks
+from appliance.ha.admission.restart import chosen, is_early, restart_checks
 from appliance.ha.admission.spec import OperationSpec, RequestContext
 from appliance.ha.leader.rolling import Rollout, start_limit_s
 from appliance.ha.model import conflicts
@@ -79,4 +79,4 @@ def _advance(now: Situation, operation: Operation) -> Plan | None:
     return unfinished.advance(now, operation)
 
 
-SPEC = OperationSpec(ReloadRequest, _checks, _command, _advance, conflicts=_conflicts)
+SPEC = OperationSpec(ReloadRequest, _checks, _command, _advance, conflicts=_conflicts, is_early=is_early)

@@ -1,5 +1,7 @@
 """The request to initialize a new cluster."""
 
+from collections.abc import Mapping
+
 from appliance.cluster import durability
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import BeginBootstrap, BootstrapDamaged, BootstrapFromBackup, BootstrapWithOptions
@@ -9,11 +11,20 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.admission.config import minimums_check
 from appliance.ha.admission.protections import new_cluster_checks, starts_alone
-from appliance.ha.admission.spec import RequestContext
+from appliance.ha.admission.spec import Peers, RequestContext
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check
 from appliance.ha.model.directory_kind import DirectoryKind
-from appliance.ha.model.reports import FRESH_S
+from appliance.ha.model.reports import FRESH_S, ReportSeen
+
+
+def is_early(state: ClusterState, reports: Mapping[str, ReportSeen], peers: Peers) -> bool:
+    """A bootstrap is validated against all connected nodes, which may have only just started."""
+    formats = {name: seen.report.format for name, seen in reports.items() if seen.age_s <= FRESH_S}
+    if not peers.connected <= state.members.keys():
+        return True
+    # The defaults of a new cluster depend on its format, which is raised after the last member's first report.
+    return peers.known <= formats.keys() and state.format < min(formats.values(), default=0)
 
 
 def bootstrap_checks(request: requests.Bootstrap, context: RequestContext) -> tuple[Check, ...]:

@@ -16,7 +16,7 @@ from appliance.cluster.synchronous import blocks_without_standby
 from appliance.cluster.values import NodeRole
 from appliance.frozen import replace
 from appliance.ha.admission.protections import unlogged_tables
-from appliance.ha.admission.spec import RequestContext
+from appliance.ha.admission.spec import Peers, RequestContext
 from appliance.ha.election.cascade import can_be_copied
 from appliance.ha.election.eligibility import initialised_check, reachable, unknown
 from appliance.ha.model import conflicts, requests
@@ -25,7 +25,7 @@ from appliance.ha.model.conflicts import Conflicts, Outcome
 from appliance.ha.model.copies import restorable, sound_members, too_few_copies, why_needed
 from appliance.ha.model.free_space import least_stored_bytes, spare_after_copy
 from appliance.ha.model.observation import Pending
-from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config
+from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config, loading_config
 from appliance.ha.model.storage import has_lossless_successor
 from appliance.ha.model.write_stop import estimate_of, stop_check, with_enforcement
 from appliance.words import size
@@ -245,6 +245,11 @@ def cancel_checks(state: ClusterState, name: str) -> tuple[Check, ...]:
         return (Check("operation.unknown", "", False, f"no operation {name!r}: see `appliance operations list`"),)
     open_, detail = not operation.phase.ended, f"{operation.kind} {name} is {operation.phase}"
     return (Check("operation.ended", "", open_, detail),)
+
+
+def is_early(state: ClusterState, reports: Mapping[str, ReportSeen], _peers: Peers) -> bool:
+    """The members of a restart or reload, and their order, depend on the pending parameters."""
+    return loading_config(state, reports)
 
 
 def check_restart(request: requests.Restart, context: RequestContext) -> tuple[Check, ...]:

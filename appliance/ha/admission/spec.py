@@ -18,7 +18,7 @@ from appliance.ha.model.conflicts import Conflicts
 from appliance.ha.model.links import UNLINKED, Linked
 from appliance.ha.model.replicas import Replicas
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.requests import R
+from appliance.ha.model.requests import Failover, R
 from appliance.ha.model.situation import Plan, Situation
 
 
@@ -58,6 +58,14 @@ class RequestContext:
 
 
 @frozen
+class Peers:
+    """The names in the Raft group, including the Raft leader's own."""
+
+    known: frozenset[str]
+    connected: frozenset[str]
+
+
+@frozen
 class Needs:
     """The token scope that a request, or one of its options, requires."""
 
@@ -93,6 +101,16 @@ class OperationSpec(Generic[R]):
     """Maps an error message to the test for the invalid combination of options."""
     replayer: Callable[[R, ClusterState, Mapping[str, ReportSeen]], str] = lambda _request, _state, _reports: ""
     """Returns the member that would replay the archive before its promotion, if any (R34)."""
+    forced_failover: Callable[[R], Failover | None] = lambda _: None
+    """Returns the request if it accepts data loss, which the Raft leader then estimates."""
+    leaving_member: Callable[[R], str] = lambda _: ""
+    """Returns the member that the request removes, if any."""
+    new_document: Callable[[R, Mapping[str, object]], Mapping[str, object]] = lambda _request, document: document
+    """Returns the cluster configuration after the request. The members test its changed settings."""
+    is_early: Callable[[ClusterState, Mapping[str, ReportSeen], Peers], bool] = lambda _state, _reports, _peers: False
+    """Whether the checks should wait a moment for more than the first reports of the connected members."""
+    dry_run_is_plan: bool = False
+    """Whether a dry run leaves out steps on which the command depends, so that the command cannot be tried."""
 
     def unmet(self, request: R, scope: Right) -> Check | None:
         """Check `needs` and `constraints`. The receiving node does so too, so that these refusals need no quorum."""

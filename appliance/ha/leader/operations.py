@@ -6,10 +6,7 @@ from typing import TYPE_CHECKING, Any
 from appliance.cluster.commands import RemoveMember, SetPause, SetTags
 from appliance.features.registry import FEATURES
 from appliance.ha.admission import api_tokens, bootstrap, config, maintenance, members, primary_change, restart
-from appliance.ha.admission.spec import (
-    ADMIN,
-    OperationSpec,
-)
+from appliance.ha.admission.spec import ADMIN, OperationSpec
 from appliance.ha.leader import rolling
 from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import refusal
@@ -22,6 +19,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         bootstrap.bootstrap_command,
         conflicts=conflicts.NONE,
         needs=(ADMIN.only("--from-backup", lambda request: request.stanza),),
+        is_early=bootstrap.is_early,
     ),
     # These two advance in switchover.py, between the rules of the primary election.
     OperationSpec(
@@ -44,6 +42,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         primary_change.failover_command,
         refused_by=refusal,
         replayer=primary_change.replayer,
+        forced_failover=lambda request: request if request.allow_data_loss else None,
         conflicts=primary_change.conflicts_of,
         constraints={
             "skip_archive requires allow_data_loss": lambda request: (
@@ -57,6 +56,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         restart.restart_command,
         rolling.RESTART.advance,
         conflicts=restart.restart_conflicts,
+        is_early=restart.is_early,
     ),
     OperationSpec(
         requests.Reinit,
@@ -103,6 +103,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         members.check_removal,
         lambda request, context: RemoveMember(request.member, context.order),
         conflicts=members.removal_conflicts,
+        leaving_member=lambda request: request.member,
         needs=(ADMIN,),
     ),
     OperationSpec(
@@ -135,6 +136,7 @@ SPECS: tuple[OperationSpec[Any], ...] = (
         config.configure_command,
         needs_reports=False,
         conflicts=config.configure_conflicts,
+        new_document=requests.Configure.document,
     ),
 )
 _BY_KIND = {spec.kind: spec for spec in SPECS}

@@ -24,14 +24,14 @@ from appliance.frozen import replace
 from appliance.ha.admission.idempotency import digest_of, with_request
 from appliance.ha.admission.members import never_announced
 from appliance.ha.admission.restart import usable_hint
-from appliance.ha.admission.spec import RequestContext
+from appliance.ha.admission.spec import Peers, RequestContext
 from appliance.ha.election.candidates import Prospect, after_replay, prospect
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model import requests
 from appliance.ha.model.archive_search import SEARCH_LIMIT_S, ArchiveSearched, SearchArchive
 from appliance.ha.model.checks import Check
 from appliance.ha.model.links import UNLINKED, Linked
-from appliance.ha.model.reports import FRESH_S, ReportSeen, loading_config
+from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, CHANGE_LIMIT_S, PROPOSE_LIMIT_S, replicas_of
 from appliance.node.runtime.clock import wall_s, wall_time
 from appliance.node.runtime.cluster_access import ClusterAccess
@@ -55,8 +55,6 @@ POSITION_LIMIT_S = 1.0
 """wait for the WAL position of a member whose PostgreSQL is too busy to answer one poll"""
 
 _SECTION = "postgresql"
-_PLANNED_ONLY = frozenset({"adopt", "citus_rebalance"})
-"""Their dry runs show a plan, and leave out steps on which the command depends."""
 
 Reports = Callable[[], Mapping[str, ReportSeen]]
 
@@ -149,12 +147,10 @@ class RequestHandler:
         if request.dry_run:
             message = "all checks passed; nothing was changed"
             return OperatorAnswer("accepted", "", message=message, checks=checks, prospect=shown)
-        match wish:
-            case requests.TransferRaft():
-                return self._transfer(request, wish, checks)
-            case requests.Remove() if never_announced(wish.member, context):
-                return self._drop(context.state, request, wish, checks)
-        assert spec.to_command is not None
+        if spec.to_command is None:
+            return self._transfer(request, checks)
+        if never_announced(leaving := spec.leaving_member(wish), context):
+            return self._drop(context.state, request, leaving, checks)
         command = with_request(spec.to_command(wish, context), request.id, request.wish, request.digest)
         return self._left(request, self._propose(command, request, checks))
 
@@ -184,8 +180,8 @@ class RequestHandler:
             addresses={member.name: member.address for member in status.members.all},
             disconnected={name: problems.get(name) or "not connected" for name in offline},
         )
-        if isinstance(request.wish, requests.Remove):  # a voter that has just hung still has a fresh report
-            needed = (replicas.up & replicas.voters) - {status.name, request.wish.member}
+        if leaving := _leaving_member(request.wish):  # a voter that has just hung still has a fresh report
+            needed = (replicas.up & replicas.voters) - {status.name, leaving}
             replicas = replace(replicas, up=(replicas.up - needed) | working_members(self._replica, needed))
         return RequestContext(
             id=request.id,
@@ -205,7 +201,7 @@ class RequestHandler:
     def _examined(self, wish: requests.Request, present: ClusterState) -> tuple[Check, ...]:
         """Test changed settings with the PostgreSQL of every reachable data node that is not in maintenance."""
         before = present.config.document
-        after = wish.document(before) if isinstance(wish, requests.Configure) else before
+        after = spec_of(wish.kind).new_document(wish, before)
         new_source = read_policy(after).source not in {None, read_policy(before).source}
         same_parameters = read_policy(after).parameters == read_policy(before).parameters  # `citus` adds some
         if before.get(_SECTION) == after.get(_SECTION) and same_parameters and not new_source:
@@ -225,12 +221,11 @@ class RequestHandler:
 
     def _left(self, request: OperatorRequest, answer: OperatorAnswer) -> OperatorAnswer:
         """Wait for the removal. A synchronous standby is removed only after it has left the synchronous set (R13)."""
-        if not isinstance(wish := request.wish, requests.Remove):
-            return answer
+        leaving = _leaving_member(request.wish)
         until_s = time.monotonic() + LEAVE_LIMIT_S
-        while answer.outcome == "accepted" and wish.member in self._replica.view().state.members:
+        while answer.outcome == "accepted" and leaving in self._replica.view().state.members:
             if time.monotonic() > until_s:
-                message = f"{wish.member} is being removed but is still a synchronous standby; check `appliance status`"
+                message = f"{leaving} is being removed but is still a synchronous standby; check `appliance status`"
                 return OperatorAnswer("unknown", request.id, "member.leaving", message)
             time.sleep(HEAR_LOOK_S)
         return answer
@@ -243,20 +238,13 @@ class RequestHandler:
         """
         until_s = time.monotonic() + HEAR_LIMIT_S
         while time.monotonic() < until_s:
-            status, known = self._replica.status(), set(self._replica.view().state.members)
-            up = {status.name, *(peer.name for peer in status.peers if peer.connected)}
-            heard = {name for name, seen in self._reports().items() if seen.age_s <= FRESH_S}
-            ended = isinstance(wish, requests.Remove) and wish.member in heard - up
-            # A bootstrap is validated against all connected nodes, which may have only just started.
-            awaited = up if isinstance(wish, requests.Bootstrap) else up & known
-            early = False
-            # The defaults of a new cluster depend on its format, which is raised after the last member's first report.
-            if isinstance(wish, requests.Bootstrap) and status.members.names <= heard:
-                supported = min(seen.report.format for seen in self._reports().values())
-                early = self._replica.view().state.format < supported
-            if wish.kind in {"restart", "reload"}:  # the members and their order depend on the pending parameters
-                early = loading_config(self._replica.view().state, self._reports())
-            if not (ended or early or awaited - (heard & known)):
+            status, state, reports = self._replica.status(), self._replica.view().state, self._reports()
+            connected = frozenset({status.name, *(peer.name for peer in status.peers if peer.connected)})
+            heard = {name for name, seen in reports.items() if seen.age_s <= FRESH_S}
+            unheard = (connected & state.members.keys()) - heard
+            has_just_stopped = _leaving_member(wish) in heard - connected
+            is_early = spec_of(wish.kind).is_early(state, reports, Peers(frozenset(status.members.names), connected))
+            if not (unheard or has_just_stopped or is_early):
                 return
             time.sleep(HEAR_LOOK_S)
 
@@ -274,41 +262,40 @@ class RequestHandler:
 
     def _prospect(self, wish: requests.Request, archive: ArchiveEnd | None) -> Prospect | None:
         """Estimate the data that a failover may lose. Retry briefly, because a busy PostgreSQL can miss one poll."""
-        if not isinstance(wish, requests.Failover) or not wish.allow_data_loss:
+        if (failover := spec_of(wish.kind).forced_failover(wish)) is None:
             return None
         until_s = time.monotonic() + POSITION_LIMIT_S
         while (state := self._replica.view().state).initialised:
             noted_s = seconds_between(state.last_known_at, wall_time())
             policy = read_policy(state.config.document)
-            shown = prospect(state, self._reports(), policy, wish.to, noted_s, self._linked(state))
-            if shown.accepts is not None or wish.to not in state.members or time.monotonic() > until_s:
-                return after_replay(state, shown, archive, skipped=wish.skip_archive)
+            shown = prospect(state, self._reports(), policy, failover.to, noted_s, self._linked(state))
+            if shown.accepts is not None or failover.to not in state.members or time.monotonic() > until_s:
+                return after_replay(state, shown, archive, skipped=failover.skip_archive)
             time.sleep(HEAR_LOOK_S)
         return None
 
-    def _transfer(
-        self, request: OperatorRequest, wish: requests.TransferRaft, checks: tuple[Check, ...]
-    ) -> OperatorAnswer:
+    def _transfer(self, request: OperatorRequest, checks: tuple[Check, ...]) -> OperatorAnswer:
         """Transfer Raft leadership. This is not a cluster operation and leaves no record in the cluster state."""
+        assert isinstance(request.wish, requests.TransferRaft)
         status = self._replica.status()
-        to = wish.to or _most_caught_up(status, checks)
+        to = request.wish.to or _most_caught_up(status, checks)
         answer = _answer(self._replica.transfer(to, TRANSFER_LIMIT_S).result(), request, checks, "raft.not_transferred")
         message = f"{status.name} transferred Raft leadership to {to}"
         return OperatorAnswer("accepted", request.id, message=message) if answer.outcome == "accepted" else answer
 
     def _drop(
-        self, state: ClusterState, request: OperatorRequest, wish: requests.Remove, checks: tuple[Check, ...]
+        self, state: ClusterState, request: OperatorRequest, member: str, checks: tuple[Check, ...]
     ) -> OperatorAnswer:
         """Remove a node that never announced itself from Raft. The cluster state holds only its join tokens."""
-        tokens = [token for token in state.tokens if token.member == wish.member]
+        tokens = [token for token in state.tokens if token.member == member]
         for token in tokens:
             command = encode_command(RevokeToken(token.id))
             revoked = self._replica.propose(command, f"revoke-{token.id}-{request.id}", PROPOSE_LIMIT_S).result()
             if not isinstance(revoked, Applied):
                 return OperatorAnswer("unknown", request.id, "outcome.unknown", revoked.reason)
-        outcome = self._replica.remove_member(wish.member, CHANGE_LIMIT_S).result()
+        outcome = self._replica.remove_member(member, CHANGE_LIMIT_S).result()
         if tokens and isinstance(outcome, Refused):  # a refusal would claim that nothing was changed
-            message = f"the join tokens of {wish.member} are revoked, but it is still a Raft peer: {outcome.reason}"
+            message = f"the join tokens of {member} are revoked, but it is still a Raft peer: {outcome.reason}"
             return OperatorAnswer("unknown", request.id, "raft.not_changed", message, "run the command again")
         return _answer(outcome, request, checks, "raft.not_changed")
 
@@ -345,13 +332,16 @@ def _answer(outcome: Outcome, request: OperatorRequest, checks: tuple[Check, ...
     return OperatorAnswer("unknown", request.id, "outcome.unknown", outcome.reason)
 
 
+def _leaving_member(request: requests.Request) -> str:
+    return spec_of(request.kind).leaving_member(request)
+
+
 def _tried(request: requests.Request, context: RequestContext) -> tuple[Check, ...]:
     """Let a dry run fail if the log would refuse the request's command."""
-    to_command = spec_of(request.kind).to_command
-    unlogged = isinstance(request, requests.Remove) and never_announced(request.member, context)
-    if to_command is None or unlogged or request.kind in _PLANNED_ONLY:
+    spec = spec_of(request.kind)
+    if spec.to_command is None or spec.dry_run_is_plan or never_announced(spec.leaving_member(request), context):
         return ()
-    code, message = Refusal.parse(refusal_of(context.state, to_command(request, context)))
+    code, message = Refusal.parse(refusal_of(context.state, spec.to_command(request, context)))
     return (Check(code, "", False, message),) if code else ()
 
 

@@ -107,6 +107,7 @@ SPEC = OperationSpec(
     command,
     conflicts=lambda request, _: conflicts.EXCLUSIVE if request.step == "undo" else conflicts.NONE,
     needs=(ADMIN,),
+    dry_run_is_plan=True,
 )
 
 

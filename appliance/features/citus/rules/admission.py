@@ -131,6 +131,7 @@ REBALANCE = OperationSpec(
     lambda _, context: _checked(not_coordinator(context.state) or _busy(context.state)) or (_MOVES_SHARDS,),
     lambda request, context: NoteRebalance(request.jobs, request.stop, context.order),
     conflicts=conflicts.NONE,
+    dry_run_is_plan=True,
 )
 REMOVE_GROUP = OperationSpec(
     RemoveGroupRequest,
