@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
 from appliance.cluster import spelling
+from appliance.cluster.pg_syntax import SIZE_UNITS_BYTES, TIME_UNITS_MS
 
-_DURATION_UNITS_S = {"ms": 0.001, "s": 1.0, "min": 60.0, "h": 3600.0, "d": 86400.0}
-_SIZE_UNITS_BYTES = {"B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
+_DURATION_UNITS_S = {unit: length_ms / 1000 for unit, length_ms in TIME_UNITS_MS.items()}
 _LARGEST = 1e15
 """Upper bound for seconds and bytes. The comparison also rejects NaN and infinity."""
 _QUANTITY = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z%]*)\s*")
@@ -95,7 +95,7 @@ def typed_duration_s(key: str, value: object) -> float:
 
 def size_bytes(key: str, value: object) -> int:
     """Parse a PostgreSQL size such as `1MB` or `64kB`. A bare number is bytes."""
-    return int(_quantity(key, value, _SIZE_UNITS_BYTES, "B", "1MB or 64kB"))
+    return int(_quantity(key, value, SIZE_UNITS_BYTES, "B", "1MB or 64kB"))
 
 
 def _quantity(key: str, value: object, units: Mapping[str, float], default: str, example: str) -> float:

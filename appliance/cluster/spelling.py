@@ -5,6 +5,8 @@ The functions for people return a value that they do not recognize unchanged, so
 
 import re
 
+from appliance.cluster.pg_syntax import TIME_UNITS_MS
+
 _TRUTH = {"true": True, "on": True, "yes": True, "1": True, "false": False, "off": False, "no": False, "0": False}
 _INTEGER = re.compile(r"[-+]?[0-9][0-9_]{0,30}")
 _HEXADECIMAL = re.compile(r"[-+]?0[xX][0-9a-fA-F]{1,16}")
@@ -12,21 +14,20 @@ _OCTAL = re.compile(r"[-+]?0[0-7]{1,22}")
 _DECIMAL = re.compile(r"[-+]?([0-9][0-9_]{0,30}(\.[0-9]*)?|\.[0-9]+)([eE][-+]?[0-9]{1,2})?")
 _QUANTITY = re.compile(r"([0-9.]+) *([A-Za-z]+)")
 _UNITS = {
-    **{unit.lower(): unit for unit in ("ms", "s", "min", "h", "d", "B")},
+    **{unit.lower(): unit for unit in (*TIME_UNITS_MS, "B")},
     **{unit[0].lower() + rest: unit for unit in ("kB", "MB", "GB", "TB") for rest in ("b", "ib")},
     "sec": "s",
 }
-_STORED_MS = {"d": 86_400_000, "h": 3_600_000, "min": 60_000, "s": 1000, "ms": 1}
 _WORDS_MS = {
     name: length_ms
     for names, length_ms in (
         ("ms msec msecs millisecond milliseconds", 1),
         ("s sec secs second seconds", 1000),
-        ("m min mins minute minutes", _STORED_MS["min"]),
-        ("h hr hrs hour hours", _STORED_MS["h"]),
-        ("d day days", _STORED_MS["d"]),
-        ("w wk week weeks", 7 * _STORED_MS["d"]),
-        ("y yr year years", 365 * _STORED_MS["d"]),
+        ("m min mins minute minutes", TIME_UNITS_MS["min"]),
+        ("h hr hrs hour hours", TIME_UNITS_MS["h"]),
+        ("d day days", TIME_UNITS_MS["d"]),
+        ("w wk week weeks", 7 * TIME_UNITS_MS["d"]),
+        ("y yr year years", 365 * TIME_UNITS_MS["d"]),
     )
     for name in names.split()
 }
@@ -77,7 +78,8 @@ def duration(value: object) -> object:
 def duration_text(seconds: float) -> str:
     """Write a duration in the largest unit that needs no fraction, to the millisecond."""
     total_ms = round(1000 * seconds)
-    return next((f"{total_ms // ms}{unit}" for unit, ms in _STORED_MS.items() if total_ms and not total_ms % ms), "0s")
+    longest_first = reversed(TIME_UNITS_MS.items())
+    return next((f"{total_ms // ms}{unit}" for unit, ms in longest_first if total_ms and not total_ms % ms), "0s")
 
 
 def duration_readings(value: object) -> str:

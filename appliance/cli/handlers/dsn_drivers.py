@@ -6,6 +6,7 @@ from urllib.parse import quote, urlencode
 
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cluster.addresses import is_host, join_address
+from appliance.cluster.pg_syntax import quoted
 
 Pairs = Mapping[str, str]
 JDBC_UNPINNED = {"prepareThreshold": "0"}
@@ -98,7 +99,7 @@ def _places(pairs: Pairs) -> str:
 
 
 def _for_ado(value: str) -> str:
-    return '"' + value.replace('"', '""') + '"' if set(value) & set(";'\" ") else value
+    return quoted(value) if set(value) & set(";'\" ") else value
 
 
 SPELLINGS = {spell.__name__: spell for spell in (service, jdbc, npgsql, sqlalchemy, django)}

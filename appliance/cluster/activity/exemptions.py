@@ -7,6 +7,7 @@ in double quotes, as in SQL.
 import re
 
 from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.pg_syntax import quoted, unquoted
 
 Name = tuple[str, ...]
 _QUOTED = r'"(?:[^"]|"")+"'
@@ -19,15 +20,11 @@ def split_name(text: str) -> Name:
     """Return no parts if the text is not a name."""
     if not _NAME.fullmatch(text):
         return ()
-    return tuple(part[1:-1].replace('""', '"') if part[0] == '"' else part for part in re.findall(_PART, text))
+    return tuple(unquoted(part) if part[0] == '"' else part for part in re.findall(_PART, text))
 
 
 def join_name(parts: Name) -> str:
     return ".".join(quoted(part) if re.search(r'[."]', part) else part for part in parts)
-
-
-def quoted(part: str) -> str:
-    return '"' + part.replace('"', '""') + '"'
 
 
 def databases(key: str, value: object) -> tuple[str, ...]:

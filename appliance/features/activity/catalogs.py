@@ -5,7 +5,8 @@ from collections.abc import Callable, Collection, Iterator
 from contextlib import closing, contextmanager
 from typing import NamedTuple
 
-from appliance.cluster.activity.exemptions import Name, quoted
+from appliance.cluster.activity.exemptions import Name
+from appliance.cluster.pg_syntax import quoted
 from appliance.features.activity.rules.sequences import SequenceUse
 from appliance.features.activity.rules.words import NAMED
 from appliance.features.activity.sql import array

@@ -7,6 +7,7 @@ from appliance.cli.client.api import Document
 from appliance.cli.handlers.status import MARKS
 from appliance.cli.term.output import Table, painted
 from appliance.cluster.json_values import from_json
+from appliance.cluster.pg_syntax import literal
 from appliance.features.activity.rules import words
 from appliance.features.activity.rules.summary import Process, Summary
 from appliance.words import counted, span, utc
@@ -118,7 +119,7 @@ def _client(process: Process) -> Iterator[str]:
     if facts:
         yield ", ".join(facts)
     if process.statement and process.xid:
-        yield "name: '{}'".format(process.statement.replace("'", "''"))
+        yield f"name: {literal(process.statement)}"
     elif process.statement:
         label = "last statement" if process.wait.startswith("idle") else "statement"
         yield f"{label}: {_statement(process.statement, _STATEMENT_LIMIT)}"

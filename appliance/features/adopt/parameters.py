@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence
 from math import isclose
 from typing import NamedTuple
 
+from appliance.cluster.pg_syntax import SIZE_UNITS_BYTES, TIME_UNITS_MS
 from appliance.cluster.spelling import pg_boolean, pg_integer
 
 _FILE = "configuration file"
@@ -14,8 +15,8 @@ _SHOWN_OTHERWISE = re.compile("archive_command|tcp_keepalives_.*|tcp_user_timeou
 _CUSTOM_OPTION = re.compile(r"(?:--|-c)?(\w+\.[\w.]+)=(.*)", re.DOTALL)
 _NOT_APPLIED = re.compile("setting could not be applied|parameter .* cannot be changed without restarting the server")
 """pg_file_settings does not translate its errors."""
-_UNITS = {"": 1, "B": 1, "kB": 1 << 10, "8kB": 8 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
-_UNITS |= {"us": 1, "ms": 10**3, "s": 10**6, "min": 60 * 10**6, "h": 3600 * 10**6, "d": 86400 * 10**6}
+_UNITS = {"": 1, "8kB": 8 << 10, **SIZE_UNITS_BYTES}
+_UNITS |= {"us": 1, **{unit: 1000 * length_ms for unit, length_ms in TIME_UNITS_MS.items()}}
 
 
 class Parameter(NamedTuple):

@@ -3,7 +3,8 @@
 from collections.abc import Collection, Iterator, Mapping
 
 from appliance.cluster.declared.values import Database
-from appliance.features.declared.rules import Step, quoted
+from appliance.cluster.pg_syntax import quoted
+from appliance.features.declared.rules import Step
 from appliance.frozen import frozen
 
 PUBLIC = "public"

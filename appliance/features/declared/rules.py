@@ -12,6 +12,7 @@ from appliance.cluster.declared.values import (
     Role,
     Schema,
 )
+from appliance.cluster.pg_syntax import literal, quoted
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.features.declared import locales
@@ -60,15 +61,6 @@ def suspended(state: ClusterState) -> str:
     return f"the {busy} is in progress" if busy else ""
 
 
-def quoted(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'
-
-
-def _literal(text: str) -> str:
-    """The session has standard_conforming_strings on."""
-    return "'" + text.replace("'", "''") + "'"
-
-
 def withdrawal_steps(wanted: Mapping[str, Role], found: Mapping[str, Role]) -> Iterator[Step]:
     """Yield what takes access away, each by itself, so that no other failure can keep it."""
     for name in sorted(wanted.keys() & found.keys()):
@@ -97,7 +89,7 @@ def setting_steps(wanted: Mapping[str, Role], found: Mapping[tuple[str, str], st
                 if present is not None:
                     yield Step(key, "reset the parameter", f"{alter} RESET {quoted(parameter)}")
             elif present is None or _elements(parameter, present) != _elements(parameter, value):
-                literals = ", ".join(map(_literal, _elements(parameter, value)))
+                literals = ", ".join(map(literal, _elements(parameter, value)))
                 yield Step(key, "set the parameter", f"{alter} SET {quoted(parameter)} = {literals}")
 
 
@@ -115,14 +107,14 @@ def role_steps(wanted: Mapping[str, Role], found: Mapping[str, Role]) -> Iterato
         if role.connection_limit not in {None, before.connection_limit}:
             options.append(f"CONNECTION LIMIT {role.connection_limit}")
         if (until := role.valid_until) not in {None, before.valid_until}:
-            options.append("VALID UNTIL " + _literal(until if until == "infinity" else f"{until} 00:00+00"))
+            options.append("VALID UNTIL " + literal(until if until == "infinity" else f"{until} 00:00+00"))
         if not role.absent and (options or name not in found):
             verb = "alter" if name in found else "create"
             yield Step(f"roles.{name}", f"{verb} the role", " ".join((verb.upper(), "ROLE", quoted(name), *options)))
 
 
 def password_step(name: str, verifier: str | None) -> Step:
-    action, value = ("remove", "NULL") if verifier is None else ("set", _literal(verifier))
+    action, value = ("remove", "NULL") if verifier is None else ("set", literal(verifier))
     return Step(f"roles.{name}.password", f"{action} the password", f"ALTER ROLE {quoted(name)} PASSWORD {value}")
 
 
@@ -187,7 +179,7 @@ def database_steps(wanted: Mapping[str, Database], found: Mapping[str, tuple[Dat
                 "ENCODING": database.encoding,
                 **(locales.options(database.locale, provider) if database.locale else {}),
             }
-            options = "".join(f" {word} {_literal(value)}" for word, value in fixed.items() if value)
+            options = "".join(f" {word} {literal(value)}" for word, value in fixed.items() if value)
             options += " TEMPLATE template0" if options else ""
             options += f" OWNER {quoted(database.owner)}" if database.owner else ""
             sql = f"CREATE DATABASE {quoted(name)}{options} ALLOW_CONNECTIONS false CONNECTION LIMIT {UNFINISHED}"
@@ -227,10 +219,10 @@ def extension_steps(above: ObjectPath, database: Database, found: Mapping[str, E
             yield from drop_steps((*above, "extensions"), {name: wanted}, found)
         elif name not in found:
             options = f"SCHEMA {quoted(wanted.schema or 'public')}"
-            options += f" VERSION {_literal(wanted.version)}" if wanted.version else ""
+            options += f" VERSION {literal(wanted.version)}" if wanted.version else ""
             yield Step(own, "create the extension", f"CREATE EXTENSION IF NOT EXISTS {quoted(name)} {options} CASCADE")
         elif wanted.version and wanted.version != found[name].version:
-            yield Step(own, "update the extension", f"ALTER {what} UPDATE TO {_literal(wanted.version)}")
+            yield Step(own, "update the extension", f"ALTER {what} UPDATE TO {literal(wanted.version)}")
         elif wanted.schema and wanted.schema != found[name].schema:
             yield Step(own, "move the extension", f"ALTER {what} SET SCHEMA {quoted(wanted.schema)}")
 

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from typing import NamedTuple
 
+from appliance.cluster.pg_syntax import literal
 from appliance.postgres.client.connection import Row, SqlConnection
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.client.session import open_session
@@ -68,8 +69,7 @@ class Database(NamedTuple):
         if name not in (functions := json.loads(self.functions or "{}")):
             raise PostgresError(f"the extension pg_prewarm lacks the function {name}; update the extension")
         oid, signature = functions[name]
-        literal = "'" + signature.replace("'", "''") + "'"
-        is_replaced = f"{literal}::regprocedure::oid <> {int(oid)}"
+        is_replaced = f"{literal(signature)}::regprocedure::oid <> {int(oid)}"
         # A constant CASE drops the call before the planner could evaluate it.
         return f"CASE WHEN {is_replaced} THEN NULL ELSE {self.schema}.{name}({arguments}) END"
 

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import field
 
 from appliance.cluster.data_loss import lacking
+from appliance.cluster.pg_syntax import literal, quoted, unquoted
 from appliance.cluster.records import Change
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
@@ -186,7 +187,7 @@ def regrants(record: Record, found: Roles, grantors: Mapping[Fact, Sequence[str]
             member, kind, group = fact
             rights = {(grantor, ADMIN, group) for grantor in grantors[fact]}
             if rights & (found.facts - allowed):
-                yield f"GRANT {_name(group)} TO {_name(member)}" + (" WITH ADMIN OPTION" if kind == ADMIN else "")
+                yield f"GRANT {quoted(group)} TO {quoted(member)}" + (" WITH ADMIN OPTION" if kind == ADMIN else "")
 
 
 def statements(record: Record, found: Roles, grantors: Mapping[Fact, Sequence[str]]) -> Iterator[Statement]:
@@ -201,24 +202,24 @@ def statements(record: Record, found: Roles, grantors: Mapping[Fact, Sequence[st
     for role, old in sorted(found.passwords.items()):
         if (new := record.roles.passwords.get(role)) is None:
             continue
-        alter = f"ALTER ROLE {_name(role)}"
-        until = f"VALID UNTIL {_literal(new.valid_until)}"
+        alter = f"ALTER ROLE {quoted(role)}"
+        until = f"VALID UNTIL {literal(new.valid_until)}"
         if new.verifier != old.verifier:
-            yield Statement(role, "has its latest password", f"{alter} PASSWORD {_literal(new.verifier)} {until}")
+            yield Statement(role, "has its latest password", f"{alter} PASSWORD {literal(new.verifier)} {until}")
         elif new.valid_until < old.valid_until:
-            undo = _altering(f"VALID UNTIL {_literal(old.valid_until)}")
+            undo = _altering(f"VALID UNTIL {literal(old.valid_until)}")
             yield Statement(role, "has its earlier expiry", f"{alter} {until}", undo)
 
 
 def disabling(role: str) -> Statement:
-    return Statement(role, "cannot log in", f"ALTER ROLE {_name(role)} NOLOGIN", _altering("LOGIN"))
+    return Statement(role, "cannot log in", f"ALTER ROLE {quoted(role)} NOLOGIN", _altering("LOGIN"))
 
 
 def _withdrawal(
     fact: Fact, found: Roles, grantors: Mapping[Fact, Sequence[str]], *, has_options: bool
 ) -> Iterator[Statement]:
     role, kind = fact[:2]
-    alter = f"ALTER ROLE {_name(role)}"
+    alter = f"ALTER ROLE {quoted(role)}"
     if kind == "LOGIN":
         yield disabling(role)
     elif kind in ATTRIBUTES:
@@ -233,8 +234,8 @@ def _withdrawal(
         option, what = ("", "is no member of") if kind == MEMBER else (f"{kind} FOR ", OPTIONS[kind])
         undo = _granting(role, group, found, has_options=has_options)
         for grantor in grantors[fact]:
-            by = f" GRANTED BY {_name(grantor)}" if grantor else ""
-            sql = f"REVOKE {option}{_name(group)} FROM {_name(role)}{by} CASCADE"
+            by = f" GRANTED BY {quoted(grantor)}" if grantor else ""
+            sql = f"REVOKE {option}{quoted(group)} FROM {quoted(role)}{by} CASCADE"
             yield Statement(role, f"{what} {group}", sql, undo, group)
 
 
@@ -248,7 +249,7 @@ def _granting(role: str, group: str, found: Roles, *, has_options: bool) -> tupl
     for word in ("INHERIT", "SET") if has_options else ():
         is_held = (role, f"{word} OPTION", group) in found.facts
         options.append(f"{word} {'TRUE' if is_held else 'FALSE'}")
-    return f"GRANT {_name(group)} TO ", f" WITH {', '.join(options)}" if options else ""
+    return f"GRANT {quoted(group)} TO ", f" WITH {', '.join(options)}" if options else ""
 
 
 def undo_statements(done: Iterable[Statement]) -> list[str]:
@@ -256,7 +257,7 @@ def undo_statements(done: Iterable[Statement]) -> list[str]:
     roles: dict[tuple[str, str], dict[str, None]] = {}
     for each in done:
         if each.undo is not None:
-            roles.setdefault(each.undo, {})[_name(each.role)] = None
+            roles.setdefault(each.undo, {})[quoted(each.role)] = None
     result = []
     for (before, after), names in roles.items():
         lists = [", ".join(names)] if before.startswith("GRANT") else list(names)
@@ -271,12 +272,12 @@ def sendable(sql: str) -> str:
     parts = []
     for token in _TOKEN.findall(sql):
         if token.startswith('"') and _RAW_BYTE.search(token):
-            raw = token[1:-1].replace('""', '"').encode(errors="surrogateescape").hex()
+            raw = unquoted(token).encode(errors="surrogateescape").hex()
             parts.append(_NAME_BY_BYTES.format(raw))
         else:
-            parts.append(_literal(token))
+            parts.append(literal(token))
     block = f"BEGIN EXECUTE {' || '.join(parts)}; END"
-    return f"DO {_literal(block)}"
+    return f"DO {literal(block)}"
 
 
 def with_later_names(statement: Statement, later_names: Mapping[str, str]) -> Statement:
@@ -313,12 +314,3 @@ def summary(done: Sequence[Statement], undo: str = "", undo_file: str = "") -> s
     if len(printed) <= _SUMMARY_LIMIT and escaped(one_line) == one_line:
         return printed
     return f"{text}; to give the access back, run as a superuser the statements in {undo_file or 'the log'}"
-
-
-def _name(name: str) -> str:
-    return '"' + name.replace('"', '""') + '"'
-
-
-def _literal(text: str) -> str:
-    """The session has standard_conforming_strings on."""
-    return "'" + text.replace("'", "''") + "'"

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
+from appliance.cluster.pg_syntax import conf_settings
 from appliance.cluster.redaction import redacted
 from appliance.postgres.log.entries import OUTPUT, Entry
 from appliance.postgres.log.files import collector_file, last_entries
@@ -37,7 +38,6 @@ _OWN_USER = re.compile(r"(?:^|\s)(?:postgres@postgres|appliance_\w+@)")
 _ROUTINE = re.compile(r"terminating (walreceiver|autovacuum) process due to administrator command")
 _SUFFIXES = {"jsonlog": ".json", "csvlog": ".csv", "stderr": ""}
 _TIME = re.compile(r"(\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(?:\.\d{3})?) ([A-Za-z]+|[+-]\d{2,4})\b|\b(\d{10}\.\d{3})\b")
-_SETTING = re.compile(r"(?im)^[ \t]*(log_timezone|log_filename|log_destination)[ \t]*=?[ \t]*'?([^'#\n]*)")
 _SETTINGS_FILES = ("postgresql.conf", "appliance.conf", "postgresql.auto.conf")
 
 
@@ -178,7 +178,7 @@ def _rfc_3339(unix_s: float | None) -> str:
 def _settings(data_dir: Path) -> dict[str, str]:
     """Read the files, because the log is needed most when the server does not run."""
     texts = (read_text(data_dir / name) or "" for name in _SETTINGS_FILES)
-    return {name.lower(): value.strip() for text in texts for name, value in _SETTING.findall(text)}
+    return {name: value.strip() for text in texts for name, value in conf_settings(text)}
 
 
 def _zones(settings: Mapping[str, str]) -> list[tzinfo]:

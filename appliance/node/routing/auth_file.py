@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from pathlib import Path
 
-from appliance.node.routing.console import quoted
+from appliance.cluster.pg_syntax import quoted
 from appliance.postgres.util.files import read_text
 
 _NO_PASSWORD = f"SCRAM-SHA-256$4096:{'A' * 22}==${'A' * 43}=:{'A' * 43}="

@@ -130,11 +130,6 @@ class Console:
         return [row for row in self.run("SHOW POOLS") if row["database"] != ADMIN]
 
 
-def quoted(text: str) -> str:
-    """Quote a name for a command or for the list of users."""
-    return '"' + text.replace('"', '""') + '"'
-
-
 def _message(kind: bytes, body: bytes) -> bytes:
     return kind + struct.pack("!i", len(body) + 4) + body
 

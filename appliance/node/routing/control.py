@@ -9,7 +9,8 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from appliance.node.routing.console import Console, Row, Target, quoted
+from appliance.cluster.pg_syntax import quoted
+from appliance.node.routing.console import Console, Row, Target
 from appliance.node.routing.pgbouncer_version import parse_version
 from appliance.postgres.util.errors import PostgresError
 

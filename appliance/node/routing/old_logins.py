@@ -7,7 +7,8 @@ finds no connection is disconnected, so that it logs in again as a direct one wo
 
 from collections.abc import Mapping
 
-from appliance.node.routing.console import ADMIN, Row, quoted
+from appliance.cluster.pg_syntax import quoted
+from appliance.node.routing.console import ADMIN, Row
 from appliance.node.routing.control import Control
 
 KEEP_SERVERS = ("SET server_idle_timeout = 0", "SET server_lifetime = 31536000")

@@ -11,13 +11,14 @@ from pathlib import Path
 from threading import Event, Lock, Thread
 
 from appliance.cluster.addresses import is_host, join_address, split_address
+from appliance.cluster.pg_syntax import quoted
 from appliance.config.model import NodeConfig
 from appliance.ha.model.host_setup import PoolerHba
 from appliance.ha.model.pooled_clients import FullPool
 from appliance.ha.model.pooler_rules import pooler_rules
 from appliance.node.routing import upkeep
 from appliance.node.routing.auth_file import auth_file
-from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Row, Target, quoted
+from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Row, Target
 from appliance.node.routing.control import CLOSE_IDLE_SESSIONS, POLL_S, Control, address_of, backends, resolve
 from appliance.node.routing.logins import read_settings_digest, read_verifiers
 from appliance.node.routing.old_logins import KEEP_SERVERS, OldLogins

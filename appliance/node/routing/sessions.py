@@ -6,6 +6,7 @@ See docs/internals/sessions.md.
 import re
 from collections.abc import Collection, Mapping
 
+from appliance.cluster.pg_syntax import literal
 from appliance.frozen import frozen
 
 POOLS_SINCE = (1, 24)
@@ -204,5 +205,4 @@ def marker_in(option: str) -> list[str]:
 
 
 def _as_option(query: str) -> str:
-    escaped = query.replace("'", "''")
-    return f" connect_query='{escaped}'"
+    return f" connect_query={literal(query)}"

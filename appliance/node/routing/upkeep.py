@@ -6,7 +6,8 @@ PgBouncer has one fixed timeout for each, and no value suits every case.
 from collections.abc import Sequence
 from contextlib import suppress
 
-from appliance.node.routing.console import Console, Row, quoted
+from appliance.cluster.pg_syntax import quoted
+from appliance.node.routing.console import Console, Row
 from appliance.postgres.util.errors import PostgresError
 
 POLL_S = 1.0

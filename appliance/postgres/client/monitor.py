@@ -13,6 +13,7 @@ from pathlib import Path
 from psycopg import pq
 
 from appliance.cluster.lsn import format_lsn, parse_lsn
+from appliance.cluster.pg_syntax import quoted
 from appliance.postgres.client import commit_probe
 from appliance.postgres.client.connection import Row, SqlConnection
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
@@ -229,8 +230,7 @@ class Monitor:
         return self._in_new_session(sql, [option for option in _OPTIONS if option != _LOCAL_COMMIT], ASIDE_LIMIT_S)
 
     def synchronize_subscription(self, database: str, name: str) -> None:
-        quoted = name.replace('"', '""')
-        statement = f"ALTER SUBSCRIPTION \"{quoted}\" SET (synchronous_commit = 'on')"
+        statement = f"ALTER SUBSCRIPTION {quoted(name)} SET (synchronous_commit = 'on')"
         options = (*_OPTIONS, "session_replication_role=replica")  # without the user's event triggers
         self._in_new_session(statement, options, ASIDE_LIMIT_S, dbname=database)
 

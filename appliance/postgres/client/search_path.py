@@ -4,9 +4,11 @@ import json
 import re
 from collections.abc import Callable, Iterable, Sequence
 
+from appliance.cluster.pg_syntax import quoted, unquoted
+
 LIST_PARAMETERS = frozenset({"search_path", "temp_tablespaces", "session_preload_libraries", "local_preload_libraries"})
 """Their stored values are lists of quoted names. `SET` would take one literal with commas for a single name."""
-_ITEM = re.compile(r'"((?:[^"]|"")*)"|([^\s,]+)')
+_ITEM = re.compile(r'("(?:[^"]|"")*")|([^\s,]+)')
 _STORED = """
 SELECT substr(entry, 13) FROM pg_db_role_setting, unnest(setconfig) AS entry
 WHERE starts_with(entry, 'search_path=') AND setrole IN (0, to_regrole(quote_ident(session_user))::oid)
@@ -27,11 +29,11 @@ WHERE nspowner IN (TABLE trusted) AND NOT EXISTS (
 
 def names_of(stored: str) -> list[str]:
     """Split the stored value of a list parameter. `SET ... FROM CURRENT` stores any text that a client has sent."""
-    return [quoted.replace('""', '"') or plain.lower() for quoted, plain in _ITEM.findall(stored)]
+    return [unquoted(in_quotes) or plain.lower() for in_quotes, plain in _ITEM.findall(stored)]
 
 
 def as_sql(names: Iterable[str]) -> str:
-    return ", ".join('"' + name.replace('"', '""') + '"' for name in names if name)
+    return ", ".join(quoted(name) for name in names if name)
 
 
 def use_trusted_path(ask: Callable[..., Sequence[Sequence[str]]]) -> None:

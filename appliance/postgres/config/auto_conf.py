@@ -7,11 +7,11 @@ import re
 from collections.abc import Collection
 from pathlib import Path
 
+from appliance.cluster.pg_syntax import conf_setting, conf_settings
 from appliance.postgres.util.files import read_text, replace_content, write_atomically
 
 AUTO_CONF = "postgresql.auto.conf"
 COPY = "postgresql.auto.conf.before-appliance"
-_LINE = re.compile(r"\s*([A-Za-z_][A-Za-z0-9_$.]*)\s*(?:=\s*|\s)(.*?)\s*")
 OVERRULED = "# pg-appliance: the cluster's configuration decides: "
 
 
@@ -39,7 +39,7 @@ def split_lines(text: str, names: Collection[str]) -> tuple[list[str], list[str]
     """Return the lines of a configuration file that set one of `names` (lower case), and all other lines."""
     setting, others = list[str](), list[str]()
     for line in text.split("\n"):
-        parameter = _parameter(line)
+        parameter = conf_setting(line)
         if parameter is not None and parameter[0] in names:
             setting.append(line)
         else:
@@ -48,24 +48,12 @@ def split_lines(text: str, names: Collection[str]) -> tuple[list[str], list[str]
 
 
 def _foreign(text: str, names: Collection[str]) -> dict[str, str]:
-    found = (_parameter(line) for line in text.split("\n"))  # not splitlines: a value may contain a form feed
-    return {name: value for name, value in filter(None, found) if name in names}
+    return {name: value for name, value in conf_settings(text) if name in names}
 
 
 def _cleaned(line: str, names: Collection[str]) -> str:
-    parameter = _parameter(line.rstrip("\n"))
+    parameter = conf_setting(line)
     return f"{OVERRULED}{line}" if parameter and parameter[0] in names else line
-
-
-def _parameter(line: str) -> tuple[str, str] | None:
-    match = None if line.lstrip().startswith("#") else _LINE.fullmatch(line)
-    return (match[1].lower(), _unquoted(match[2])) if match else None
-
-
-def _unquoted(value: str) -> str:
-    if len(value) >= 2 and value[0] == value[-1] == "'":
-        return value[1:-1].replace("''", "'").replace("\\\\", "\\")
-    return value
 
 
 def _read(data_dir: Path) -> str:

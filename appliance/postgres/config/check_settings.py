@@ -9,6 +9,7 @@ from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from appliance.cluster.pg_syntax import SIZE_UNITS_BYTES
 from appliance.cluster.spelling import pg_boolean
 from appliance.frozen import replace
 from appliance.postgres.config.check_values import refused_values
@@ -167,7 +168,7 @@ def _no_log_directory(parameters: Mapping[str, str]) -> str | None:
 
 
 _HUGE_PAGES = Path("/sys/kernel/mm/hugepages")
-_UNITS_BYTES = {"": 8192, "B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
+_UNITS_BYTES = {"": 8192, **SIZE_UNITS_BYTES}
 
 
 def _buffers_bytes(text: str) -> int:

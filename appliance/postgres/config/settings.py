@@ -14,6 +14,7 @@ from types import MappingProxyType
 from typing import Any, Self
 
 from appliance.cluster.defaults import REPLICATION_PLACES, WAL_KEEP_SIZE
+from appliance.cluster.pg_syntax import conf_string, quoted
 from appliance.cluster.spelling import pg_boolean, pg_integer
 from appliance.frozen import frozen, replace
 from appliance.postgres.config.auto_conf import clean_auto_conf, foreign_auto_conf
@@ -226,7 +227,7 @@ def standby_names(k: int, members: Iterable[str], *, by_priority: bool) -> str:
     PostgreSQL compares names case-insensitively and treats "*" as a wildcard, even in quotes. An empty list is an
     error, and a reload with an error keeps the previous value.
     """
-    quoted_names = ", ".join('"{}"'.format(name.replace('"', '""')) for name in members)
+    quoted_names = ", ".join(map(quoted, members))
     if k and not quoted_names:
         return NOBODY
     return f"{'FIRST' if by_priority else 'ANY'} {k} ({quoted_names})" if k else ""
@@ -406,9 +407,9 @@ def _ours(data_dir: Path, settings: Settings) -> frozenset[str]:
 def _rendered(data_dir: Path, settings: Settings, floor: ControlData | None, override: Path | None) -> dict[str, str]:
     values = effective(settings, data_dir, floor)
     del values["cluster_name"]  # only on the command line: a copy would use it as its application_name
-    private = [f"{name} = {quoted(values.pop(name))}" for name in _NOT_COPIED if name in values]
+    private = [f"{name} = {conf_string(values.pop(name))}" for name in _NOT_COPIED if name in values]
     if override is not None:
-        private.append(f"include_if_exists {quoted(str(override))}")
+        private.append(f"include_if_exists {conf_string(str(override))}")
     lines = [*parameter_lines(values), f"include_if_exists '{REPLICATION_FILE}'"]
     network = "hostssl" if settings.certificate and settings.certificate.required else "host"
     return {
@@ -434,7 +435,7 @@ def _bundle(settings: Settings) -> dict[str, str]:
 
 
 def parameter_lines(values: Mapping[str, str]) -> list[str]:
-    return [f"{name} = {quoted(values[name])}" for name in sorted(values)]
+    return [f"{name} = {conf_string(values[name])}" for name in sorted(values)]
 
 
 def _file(lines: list[str]) -> str:
@@ -482,12 +483,6 @@ def _own_ident() -> list[str]:
 
 def run_user() -> str:
     return pwd.getpwuid(os.geteuid()).pw_name
-
-
-def quoted(value: str) -> str:
-    """Quote a value for postgresql.conf, where a backslash is an escape and a string cannot span lines."""
-    escaped = value.replace("\\", "\\\\").replace("'", "''").replace("\n", "\\n").replace("\r", "\\r")
-    return f"'{escaped}'"
 
 
 def write_standby_signal(data_dir: Path) -> None:

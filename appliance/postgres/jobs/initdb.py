@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
+from appliance.cluster.pg_syntax import quoted
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.config import subscriptions, upgrade_objects
 from appliance.postgres.config.baseline import keep_originals
@@ -205,4 +206,4 @@ def _application(spec: Initialise) -> Iterator[str]:
 def _identifier(name: str) -> str:
     if not name or "\n" in name or "\0" in name:
         raise ValueError(f"{name!r} is not a valid role or database name")
-    return '"' + name.replace('"', '""') + '"'
+    return quoted(name)

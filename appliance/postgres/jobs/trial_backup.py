@@ -12,6 +12,7 @@ from contextlib import closing
 from tarfile import BLOCKSIZE, TarInfo
 
 from appliance.cluster.causes import Failure
+from appliance.cluster.config_parsers import size_bytes
 from appliance.cluster.lsn import parse_lsn
 from appliance.ha.model.damage import DAMAGED_PAGES
 from appliance.postgres.client.connection import SqlConnection
@@ -39,7 +40,7 @@ def read_base_backup(
     verifies = "--no-verify-checksums" not in spec.arguments
     with closing(SqlConnection.connect(conninfo, until_s, plain=True)) as wire:
         pages = _Pages(int(wire.ask("SHOW block_size", (), until_s)[0][0] or 0))
-        segment_bytes = _size_bytes(wire.ask("SHOW wal_segment_size", (), until_s)[0][0] or "")
+        segment_bytes = size_bytes("wal_segment_size", wire.ask("SHOW wal_segment_size", (), until_s)[0][0] or "")
         is_typed = wire.server_version >= _TYPED_MESSAGES_SINCE
         checkpoint = Stall(waits=lambda: accepts_replication(spec.source))
         start, _ = wire.leading_results(_command(spec, is_typed=is_typed, verifies=verifies), 2, checkpoint)
@@ -55,10 +56,6 @@ def read_base_backup(
     pages.check_newest(end_lsn)
     segments = (end_lsn - 1) // segment_bytes - parse_lsn(start[0][0] or "") // segment_bytes + 1
     return done_bytes, segments * segment_bytes
-
-
-def _size_bytes(shown: str) -> int:
-    return int(shown[:-2]) << (30 if shown.endswith("GB") else 20)
 
 
 def _command(spec: Clone, *, is_typed: bool, verifies: bool) -> str:

@@ -1,14 +1,11 @@
 """Read files in the syntax of postgresql.conf, such as repmgr.conf."""
 
-import re
 from pathlib import Path
 
 from appliance.cli.term.exits import Code, CommandError
+from appliance.cluster.pg_syntax import conf_settings
 from appliance.input import InputError, decode, read_file
 
-_LINE = re.compile(r"\s*(\w+)\s*=?\s*(?:'((?:[^'\\]|\\.|'')*)'|([^\s#]*))")
-_ESCAPE = re.compile(r"\\([0-7]{1,3})|\\(.)|''")
-_CONTROLS = dict(zip("bfnrt", "\b\f\n\r\t", strict=True))
 _INCLUDE_DEPTH = 10
 
 
@@ -17,7 +14,7 @@ def read_settings(file: Path, depth: int = 0) -> dict[str, str]:
     if depth > _INCLUDE_DEPTH:
         raise CommandError(Code.USAGE, f"{file}: the includes are nested too deeply; does it include itself?")
     try:
-        lines = decode(read_file(file)).split("\n")
+        text = decode(read_file(file))
     except InputError as error:
         raise CommandError(Code.USAGE, f"{file}: {error}") from None
     except OSError as error:
@@ -25,8 +22,7 @@ def read_settings(file: Path, depth: int = 0) -> dict[str, str]:
             raise
         raise CommandError(Code.USAGE, f"cannot read the included file {file}: {error.strerror}") from None
     settings: dict[str, str] = {}
-    for found in filter(None, map(_LINE.match, lines)):
-        name, value = found[1].lower(), found[3] if found[2] is None else _ESCAPE.sub(_unescaped, found[2])
+    for name, value in conf_settings(text):
         if name in {"include", "include_if_exists", "include_dir"}:
             for included in _included(name, file.parent / value):
                 settings |= read_settings(included, depth + 1)
@@ -39,7 +35,3 @@ def _included(directive: str, path: Path) -> list[Path]:
     if directive == "include_dir" and path.is_dir():
         return sorted(file for file in path.glob("[!.]*.conf") if not file.is_dir())
     return [path] if directive != "include_if_exists" or path.exists() else []
-
-
-def _unescaped(found: re.Match[str]) -> str:
-    return chr(int(found[1], 8)) if found[1] else _CONTROLS.get(found[2], found[2] or "'")

@@ -8,7 +8,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from appliance.cluster.config import Policy, read_policy
-from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.config_parsers import ConfigError, size_bytes
 from appliance.cluster.spelling import pg_boolean
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
@@ -81,7 +81,7 @@ def _facts(config: NodeConfig, server: Server) -> Survey:
         - sum(not slot.startswith("appliance_") for slot in server.slots),
         cluster=config.cluster,
         proposal=config.bootstrap.config,
-        segment_mb=int(running["wal_segment_size"].replace("1GB", "1024").removesuffix("MB")),
+        segment_mb=size_bytes("wal_segment_size", running["wal_segment_size"]) >> 20,
         fails_over=config.adopt.source in {"patroni", "repmgr"} and config.adopt.not_kept.keys().isdisjoint(_MANUAL),
         host_settings=host_settings(config),
     )

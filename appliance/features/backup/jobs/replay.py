@@ -16,6 +16,7 @@ from pathlib import Path
 from appliance.cluster.backup.policy import ARCHIVE_PARAMETERS
 from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.lsn import format_lsn
+from appliance.cluster.pg_syntax import conf_string
 from appliance.cluster.values import Position
 from appliance.features.backup.jobs import tablespace_guard
 from appliance.features.backup.jobs.space import available_bytes
@@ -35,7 +36,7 @@ from appliance.postgres.config.private_server import (
     shut_down,
     wait_until,
 )
-from appliance.postgres.config.settings import CONTROLLED, READER_ROLE, STANDBY_SIGNAL, SUPERUSER, needed, quoted
+from appliance.postgres.config.settings import CONTROLLED, READER_ROLE, STANDBY_SIGNAL, SUPERUSER, needed
 from appliance.postgres.config.unix_socket import socket_file
 from appliance.postgres.datadir.control import ControlState, read_control
 from appliance.postgres.datadir.lost import lost
@@ -317,4 +318,4 @@ def _target(plan: RestorePlan) -> dict[str, str]:
 
 
 def _lines(values: Mapping[str, str]) -> list[str]:
-    return [f"{name} = {quoted(value)}" for name, value in values.items()]
+    return [f"{name} = {conf_string(value)}" for name, value in values.items()]

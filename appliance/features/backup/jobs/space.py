@@ -1,7 +1,6 @@
 """Check that the disks have space for a restore."""
 
 import os
-import re
 import stat
 from collections import Counter
 from collections.abc import Mapping
@@ -10,6 +9,7 @@ from pathlib import Path
 
 from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.config_parsers import ConfigError, size_bytes
+from appliance.cluster.pg_syntax import conf_settings
 from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import Contents
 from appliance.ha.model.free_space import kept_for_server
@@ -78,8 +78,8 @@ def check_space(
 def replay_bytes(data_dir: Path) -> int:
     """Return the member's configured max_wal_size, which the copy has too unless it was changed since the backup."""
     with suppress(OSError, ConfigError):
-        if found := re.search(r"^max_wal_size = '(.*)'$", read_text(data_dir / INCLUDE_FILE) or "", re.MULTILINE):
-            return size_bytes("", f"{found[1]}MB" if found[1].isdecimal() else found[1])
+        if value := dict(conf_settings(read_text(data_dir / INCLUDE_FILE) or "")).get("max_wal_size"):
+            return size_bytes("", f"{value}MB" if value.isdecimal() else value)
     return _REPLAY_BYTES
 
 

@@ -5,6 +5,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
+from appliance.cluster.pg_syntax import unquoted
 from appliance.frozen import frozen
 from appliance.postgres.client.database import Database
 from appliance.postgres.client.unprivileged import Reader
@@ -141,7 +142,7 @@ def names_in(source: str) -> set[tuple[str, str]]:
     """Return all that could be a name, with its qualifier. Strings count too, since they may be executed."""
 
     def plain(name: str) -> str:
-        return name[1:-1].replace('""', '"') if name.startswith('"') else name.encode().lower().decode()
+        return unquoted(name) if name.startswith('"') else name.encode().lower().decode()
 
     return {(plain(schema), plain(name)) for schema, name in _QUALIFIED.findall(source)}
 

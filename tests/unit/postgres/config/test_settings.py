@@ -5,6 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from appliance.cluster.pg_syntax import conf_string
 from appliance.postgres.config.include import REPLICATION_FILE
 from appliance.postgres.config.settings import (
     CONTROLLED,
@@ -14,7 +15,6 @@ from appliance.postgres.config.settings import (
     Settings,
     check_settings,
     effective,
-    quoted,
     server_argv,
     settings_differ,
     standby_names,
@@ -163,7 +163,7 @@ def test_a_line_break_cannot_smuggle_in_a_rule():
 
 @given(st.text(st.characters(exclude_characters="\0", exclude_categories=["Cs"])))
 def test_a_quoted_value_is_one_line_and_reads_back(value):
-    written = quoted(value)
+    written = conf_string(value)
     assert "\n" not in written
     assert "\r" not in written
     assert _read_back(written) == value
