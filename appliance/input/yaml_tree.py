@@ -1,17 +1,16 @@
-"""Build a document from the events of ruamel.yaml's parser, so that limits apply before any memory is spent."""
+"""Build a document from the events of PyYAML's parser, so that limits apply before any memory is spent."""
 
 from collections.abc import Collection, Iterator
 from typing import Any
 
-from ruamel.yaml import YAML, events
-from ruamel.yaml.error import MarkedYAMLError
-from ruamel.yaml.reader import ReaderError
+from yaml import MarkedYAMLError, events, parse
+from yaml.reader import ReaderError
 
 from appliance.frozen import frozen
 from appliance.input.limits import MAX_BYTES, MAX_DEPTH, MAX_VALUES, TOO_DEEP, TOO_LARGE, TOO_MANY, InputError
 from appliance.input.scalars import plain_value, whole_characters
 from appliance.input.text import FOREIGN_BLANKS, line_at, paste_error
-from appliance.input.yaml_scanner import TolerantScanner
+from appliance.input.yaml_scanner import TolerantLoader
 
 _STANDARD = "tag:yaml.org,2002:"
 _TAGS = frozenset({"None", "!", *(_STANDARD + name for name in ("str", "int", "float", "bool", "null", "map", "seq"))})
@@ -19,10 +18,8 @@ _FIX = "check the indentation, and put a value with special characters in quotes
 
 
 def build(text: str, text_in: Collection[str]) -> object:
-    parser = YAML(typ="base", pure=True)
-    parser.Scanner = TolerantScanner
     try:
-        return _Builder(parser.parse(text), text_in).document()
+        return _Builder(parse(text, TolerantLoader), text_in).document()
     except ReaderError as error:
         problem = f"the control character U+{error.character:04X} is not allowed; remove it"
         raise InputError(problem, line_at(text, error.position)) from None
@@ -30,12 +27,12 @@ def build(text: str, text_in: Collection[str]) -> object:
         raise _explained(error, text) from None
     except InputError:
         raise
-    except (AssertionError, OverflowError, ValueError):  # how the parser reports these two
-        raise InputError("invalid YAML: an unknown %YAML version or a \\U escape out of range; remove it") from None
+    except (OverflowError, ValueError):  # how the scanner reports this
+        raise InputError("invalid YAML: a \\U escape is out of range; remove it") from None
 
 
 def _explained(error: MarkedYAMLError, text: str) -> InputError:
-    mark = error.problem_mark or error.context_mark
+    mark: Any = error.problem_mark or error.context_mark
     if text[mark.index : mark.index + 1] == "\t":
         return InputError("invalid YAML: a tab is not allowed here; use spaces", mark.line + 1)
     if pasted := paste_error(text):
@@ -67,6 +64,8 @@ class _Builder:
     def document(self) -> object:
         found = None
         for event in self._stream:
+            if isinstance(event, events.DocumentStartEvent) and event.version not in {None, (1, 1), (1, 2)}:
+                raise InputError("invalid YAML: an unknown %YAML version; remove it", _line(event))
             if isinstance(event, events.NodeEvent) and (value := self._node(event, 0, booleans=True)) is not None:
                 if found is not None:
                     raise InputError("a second YAML document starts; remove the `---` before it", _line(event))
