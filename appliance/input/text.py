@@ -8,12 +8,7 @@ from typing import IO
 
 from appliance.input.limits import MAX_BYTES, TOO_LARGE, InputError
 
-_MARKS = (
-    (codecs.BOM_UTF32_LE, "UTF-32"),  # before UTF-16, whose mark is a prefix of it
-    (codecs.BOM_UTF32_BE, "UTF-32"),
-    (codecs.BOM_UTF16_LE, "UTF-16"),
-    (codecs.BOM_UTF16_BE, "UTF-16"),
-)
+_UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 FOREIGN_BLANKS = "\xa0\u2002\u2003\u2007\u2009\u200b\u202f\u3000\ufeff"
 _FOREIGN_BLANK = re.compile(f"^[^#'\"\n:=]*(?:[:=] *)?[{FOREIGN_BLANKS}]", re.MULTILINE)
 _FENCE = re.compile("^```", re.MULTILINE)
@@ -36,31 +31,24 @@ def _bounded(raw: bytes) -> bytes:
 
 
 def decode(raw: bytes) -> str:
-    """Return text without a byte order mark and with LF line ends. Legacy encodings are refused, never guessed."""
-    encoding = _encoding(_bounded(raw))
+    """Return text without a byte order mark and with LF line ends.
+
+    The encoding is UTF-8, or UTF-16 with a mark. Any other is refused, never guessed.
+    """
+    encoding = "UTF-16" if raw.startswith(_UTF16_MARKS) else "UTF-8"
     try:
-        text = raw.decode(encoding)
+        text = _bounded(raw).decode(encoding)
     except UnicodeDecodeError as error:
         line = _with_lf(raw[: error.start].decode(encoding, "replace")).count("\n") + 1
         raise InputError(f"not {encoding} (byte 0x{raw[error.start]:02x}); save the file as UTF-8", line) from None
     text = _with_lf(text.lstrip("\ufeff"))
-    if "\0" in text:
+    if "\0" in text:  # also UTF-32, and UTF-16 without a mark
         raise InputError("not text (a zero byte); save the file as UTF-8", line_at(text, text.index("\0")))
     return text
 
 
 def _with_lf(text: str) -> str:
     return re.sub(r"\r+\n?", lambda run: "\n" if run[0].endswith("\n") else "\n" * len(run[0]), text)
-
-
-def _encoding(raw: bytes) -> str:
-    """Without a mark, the zero half of an ASCII character shows UTF-16: https://yaml.org/spec/1.2.2/#52-character-encodings"""
-    for mark, encoding in _MARKS:
-        if raw.startswith(mark):
-            return encoding
-    if len(raw) >= 2 and raw[:2].count(0) == 1:
-        return "UTF-16-LE" if raw[0] else "UTF-16-BE"
-    return "UTF-8"
 
 
 def line_at(text: str, index: int) -> int:
@@ -80,7 +68,9 @@ def paste_error(text: str) -> InputError | None:
 def read_key(path: Path) -> bytes:
     """Read a signing key, which may be any bytes. Only a file with a byte order mark is decoded, to UTF-8."""
     raw = read_file(path)
-    if raw.startswith((codecs.BOM_UTF8, *(mark for mark, _ in _MARKS))):
+    if raw.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):  # as plain bytes, it would be another key
+        raise InputError("UTF-32 is not supported; save the file as UTF-8")
+    if raw.startswith((codecs.BOM_UTF8, *_UTF16_MARKS)):
         with suppress(InputError):
             return decode(raw).strip().encode()
     return raw.strip()

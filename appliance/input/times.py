@@ -68,14 +68,20 @@ def _readings(written: str, now: datetime, future: bool) -> list[datetime]:
         day, rest = day + year[0], rest.replace(year[0], "", 1)
     if not written or (zone := _ZONE.fullmatch(rest.strip())) is None:
         return []
-    # The zone decides which day "today" is, and the day decides which offset the zone has.
-    clocks = {now.astimezone(each).replace(tzinfo=None, fold=0) for each in _zones(zone, now.replace(tzinfo=None))}
+    # The zone decides which day "today" is, and the day decides which offset the zone has. None is this host's zone.
+    zones = _zones(zone)
+    clocks = {now.astimezone(each).replace(tzinfo=None, fold=0) for each in zones or [None]}
     times = sorted({local for present in clocks for local in _local_times(day, clock, present, future)})
     if times and not zone[0]:
         here = [each.astimezone() for each in times]
         examples = [f"{_shown(each)}Z" for each in times] + [_shown(each) for each in here if each.utcoffset()]
         raise InputError(f"has no time zone; use for example {' or '.join(examples)}")
-    return [local.replace(tzinfo=each, fold=fold) for local in times for each in _zones(zone, local) for fold in (0, 1)]
+    return [
+        local.replace(tzinfo=each, fold=fold)
+        for local in times
+        for each in zones or _abbreviated(zone["name"], local)
+        for fold in (0, 1)
+    ]
 
 
 def _clock(found: re.Match[str]) -> time:
@@ -113,7 +119,8 @@ def _dates(text: str, formats: tuple[str, ...]) -> set[date]:
     return found
 
 
-def _zones(zone: re.Match[str], local: datetime) -> set[tzinfo]:
+def _zones(zone: re.Match[str]) -> set[tzinfo]:
+    """Return the zones of an offset or a place, and none for an abbreviation or an unknown name."""
     if zone["sign"]:
         minutes = zone["minutes"] or ":00"
         offset = int(f"{zone['sign']}1") * timedelta(hours=int(zone["hours"]), minutes=int(minutes[-2:]))
@@ -121,27 +128,21 @@ def _zones(zone: re.Match[str], local: datetime) -> set[tzinfo]:
         return {timezone(offset), timezone(-offset if zone["prefix"] and ":" in minutes else offset)}
     if (name := zone["name"]) in {None, "Z", "UT", "UTC", "GMT"}:
         return {UTC}
-    places = [key for key in available_timezones() if "/" in key]
-    named: set[tzinfo] = {ZoneInfo(key) for key in places if key.upper() == name}
-    if not (found := named if "/" in name else _abbreviated(name, local, places)):
-        raise InputError("has an unknown time zone; use an offset such as +01:00, or a name such as Europe/Berlin")
-    return found
+    return {ZoneInfo(key) for key in available_timezones() if "/" in key and key.upper() == name}
 
 
-def _abbreviated(name: str, local: datetime, places: list[str]) -> set[tzinfo]:
-    """Return the offsets that an abbreviation may stand for. This host's own zone wins, as in the output of `date`."""
-    if (here := local.astimezone()).tzname() == name:
-        return {_offset(here)}
-    current, out_of_season = list[tzinfo](), list[tuple[tzinfo, tzinfo]]()
-    for key in places:
-        there = local.replace(tzinfo=ZoneInfo(key))
-        seasons = (there.replace(month=month, day=15) for month in (1, 7))
-        if matching := [each for each in (there, there.replace(fold=1)) if each.tzname() == name]:
-            current.append(_offset(matching[0]))
-        else:
-            out_of_season += [(_offset(each), _offset(there)) for each in seasons if each.tzname() == name]
-    # People also write CET or EST for the summer time of those zones.
-    return set(current).union(*(out_of_season if len(out_of_season) > len(current) else ()))
+def _abbreviated(name: str, local: datetime) -> set[tzinfo]:
+    """Return the offsets of an abbreviation that this host's own zone uses at that time, as in the output of `date`.
+
+    Any other is refused: several zones share CST, and people also write CET for the summer time of that zone.
+    """
+    here = [local.replace(fold=fold).astimezone() for fold in (0, 1)]
+    if offsets := {_offset(each) for each in here if each.tzname() == name}:
+        return offsets
+    raise InputError(
+        "has an unknown time zone, or an abbreviation that this host does not use at that time; "
+        "use an offset such as +01:00, or a name such as Europe/Berlin"
+    )
 
 
 def _offset(moment: datetime) -> tzinfo:

@@ -23,9 +23,7 @@ from appliance.input.limits import MAX_BYTES, MAX_DEPTH, MAX_VALUES
 SAVED = {
     "bom": lambda text: text.encode("utf-8-sig"),
     "utf-16": lambda text: text.encode("utf-16"),
-    "utf-16 without a mark": lambda text: text.encode("utf-16-le"),
     "utf-16 big-endian": lambda text: ("\ufeff" + text).encode("utf-16-be"),
-    "utf-32": lambda text: text.encode("utf-32"),
     "crlf": lambda text: text.replace("\n", "\r\n").encode(),
     "cr": lambda text: text.replace("\n", "\r").encode(),
     "trailing tabs": lambda text: text.replace("\n", " \t\n\t\n").encode(),
@@ -53,6 +51,18 @@ def document_of(rng, depth=3):
 )
 def test_every_way_to_save_a_file_gives_the_same_document(read, text, save):
     assert read(save(text)) == {"a": {"b": "Köln"}}
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
+@pytest.mark.parametrize("text", ["a: 1\n", "a: Köln\n"])
+def test_utf_32_and_unmarked_utf_16_are_refused(text, encoding, tmp_path):
+    with pytest.raises(InputError, match=r"line 1: .*save the file as UTF-8"):
+        read_yaml(text.encode(encoding))
+    if "32" in encoding:
+        (file := tmp_path / "marked").write_bytes(f"\ufeff{text}".encode(encoding))
+        for read in (read_secret, read_key):
+            with pytest.raises(InputError, match="save the file as UTF-8"):
+                read(file)
 
 
 @pytest.mark.parametrize("text", ["01234", "NO", "on", "1.10", "12:30", "+5:30", "2024-02-30", "1e3", "0x1F", ".inf"])

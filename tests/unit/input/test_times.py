@@ -2,6 +2,7 @@
 
 import random
 import re
+import time
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta, timezone
@@ -29,6 +30,8 @@ TIMES = {
     "Tue Dec 29 01:05:07 PM CET 2026": "2026-12-29T12:05:07Z",
     "Tue Dec 29 13:05:07 -03 2026": "2026-12-29T16:05:07Z",
     "2026-10-25 02:30 CEST": "2026-10-25T00:30Z",
+    "2026-10-25 02:30 CET": "2026-10-25T01:30Z",
+    "yesterday 13:05 CET": "2026-12-30T12:05Z",
     "2026-12-29 13:05:07.5 +0000 UTC": "2026-12-29T13:05:07.5Z",
     "Dec 31 13:05:07 UTC": "2025-12-31T13:05:07Z",
     "December 29th, 2026 at 12am UTC": "2026-12-29T00:00Z",
@@ -49,7 +52,16 @@ SCHEDULES = {
 }
 
 
-def test_times():
+@pytest.fixture
+def in_berlin():
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", "Europe/Berlin")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+def test_times(in_berlin):
     for text, meant in TIMES.items():
         assert read_time(text, NOW, future=False) == datetime.fromisoformat(meant), text
     assert read_time("02:00 UTC", NOW, future=True) == datetime(2026, 12, 31, 2, tzinfo=UTC)
@@ -62,14 +74,17 @@ def test_times():
         ("2026-10-25 02:30 Europe/Berlin", "02:30+02:00 or 2026-10-25T02:30+01:00"),
         ("2026-03-29 02:30 Europe/Berlin", "ambiguous"),
         ("2026-12-29 13:05 UTC+1", "13:05+01:00 or 2026-12-29T13:05-01:00"),
-        ("2026-12-29 13:05 IST", "ambiguous"),
+        ("2026-12-29 13:05 IST", "an abbreviation that this host does not use"),
+        ("2026-12-29 13:05 JST", "an abbreviation that this host does not use"),
+        ("2026-07-01 13:05 CET", "an abbreviation that this host does not use"),
+        ("01/07/2026 13:05 CET", "an abbreviation that this host does not use"),
         ("Mon 2026-12-29 13:05 UTC", "is a Tuesday"),
         ("Dec 29 13:05:07", "no time zone; use for example 2026-12-29T13:05:07Z"),
         ("2026-12-29 13:05 Mars/Base", "unknown time zone"),
         ("2026-12-29 13:05 PM UTC", "not a valid time"),
     ],
 )
-def test_a_doubtful_time_is_refused(text, message):
+def test_a_doubtful_time_is_refused(in_berlin, text, message):
     with pytest.raises(InputError, match=re.escape(message)):
         read_time(text, NOW, future=False)
 

@@ -64,7 +64,7 @@ def test_bad_options_give_exit_code_2_and_send_nothing(run, node):
         "restore --latest --to-lsn 0/1": "exactly one target",
         "restore --to '2026-09-21 14:13'": "has no time zone",
         "restore --to 2026-09-21": "has no time zone",
-        "restore --to '2026-09-21 14:13 CET'": "2026-09-21T14:13+02:00 or 2026-09-21T14:13+01:00",
+        "restore --to '2026-09-21 14:13 CET'": "an abbreviation that this host does not use at that time",
         "restore --to '2026-02-30 14:13+00'": "not a valid time",
         "restore --to 01/02/2026": "2026-01-02T00:00Z or 2026-02-01T00:00Z",
         "restore --to -soon": "--to",
