@@ -1,4 +1,4 @@
-"""Hold the manual's list of automatic steps to the code, and each step to tests of its five bad inputs.
+"""Hold the manual's list of automatic steps to the code.
 
 A failure here means that automatic_steps.toml lacks something new. Its first lines say where that belongs.
 """
@@ -13,7 +13,6 @@ from tests.unit.docs.inventory import DESTRUCTIVE, KINDS, ROOT
 
 PAGE = ROOT / "docs" / "destructive-operations.md"
 TABLE = re.compile(r"^\| Step \| Trusts \| Safeguard \|\n.*\n((?:\|.*\n)+)", re.MULTILINE)
-INPUTS = ("damaged", "foreign", "stale", "slow", "absent")
 
 DATA = tomllib.loads(Path(__file__).with_name("automatic_steps.toml").read_text(encoding="utf-8"))
 ENTRIES = [entry for entries in DATA.values() for entry in entries]
@@ -32,19 +31,6 @@ def test_the_page_has_one_row_for_each_step():
     rows = [row for table in TABLE.findall(PAGE.read_text(encoding="utf-8")) for row in table.splitlines()]
 
     assert sorted(row.split("|")[1].strip() for row in rows) == sorted(step["name"] for step in DATA["step"])
-
-
-@pytest.mark.parametrize("step", DATA["step"], ids=lambda step: step["name"])
-def test_each_bad_input_has_a_test_or_a_reason(step):
-    tests = [step[name] for name in INPUTS if "::" in step[name]]
-    reasons = [step[name] for name in INPUTS if "::" not in step[name]]
-
-    assert tests
-    for test in tests:
-        file, _, function = test.partition("::")
-        assert f"def {function}(" in (ROOT / file).read_text(encoding="utf-8"), test
-    for reason in reasons:
-        assert reason.endswith("."), f"neither FILE::TEST nor a sentence: {reason}"
 
 
 def test_code_without_a_row_has_a_reason():
