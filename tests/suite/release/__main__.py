@@ -23,6 +23,7 @@ from tests.suite.release.summary import summary
 from tests.suite.stages import AREA_SOURCES, AREAS, FINAL, STAGES, within
 
 RECORD = Path(CHECKOUT, "docs/evidence/release.jsonl")
+"""Git ignores it. A complete run writes its summary beside it, as release.txt, which is committed."""
 UNFINISHED = 3
 """The exit code if tests are left and none has failed."""
 
@@ -90,12 +91,17 @@ def release(project: Project, options: argparse.Namespace, work: Path) -> int:
         except (StoppedError, KeyboardInterrupt) as error:
             print(f"dev: stopped: {str(error) or 'interrupted'}", flush=True)
         progress = run.progress()
-    print(summary(progress, {LINT: 1} | {stage.name: stage.workers for stage in project.stages}, work))
-    print(f"\nSeed {options.seed} leaves out {run.not_sampled} cases of the version and kill matrices.")
+    workers = {LINT: 1} | {stage.name: stage.workers for stage in project.stages}
+    sampled = f"\nSeed {options.seed} leaves out {run.not_sampled} cases of the version and kill matrices."
+    print(summary(progress, workers, work), sampled, sep="\n")
     left = progress.left()
     if not left:
-        print(f"Every test has passed, and the second tier has passed on the sources {run.sources.key}.")
+        passed = f"Every test has passed, and the second tier has passed on the sources {run.sources.key}."
+        file = options.record.with_suffix(".txt")
+        file.write_text(f"{passed}\nCommit: {commit()}.\n{summary(progress, workers, logs=None)}\n{sampled}\n")
+        print(passed)
         print(f"Commit: {commit()}. PostgreSQL: {os.environ.get(servers.VARIABLE)}.")
+        print(f"The summary is in {file}; commit it.")
         return 0
     first = sum(map(progress.needs_first_pass, left))
     print(f"{len(left)} tests are left, {first} of them in the first tier. Call `./dev test release` again.")

@@ -11,7 +11,8 @@ from tests.suite.release.record import FAILED, PASSED, SKIPPED
 _COLUMNS = ("tests", "passed", "older pass", "failed", "no result", "minutes", "left")
 
 
-def summary(progress: Progress, workers: Mapping[str, int], logs: Path) -> str:
+def summary(progress: Progress, workers: Mapping[str, int], logs: Path | None) -> str:
+    """`logs` holds the output of failures. Without it, the text names no file of this machine."""
     return "\n".join(("", *_table(progress, workers), *_older_passes(progress), *_failures(progress, logs)))
 
 
@@ -77,7 +78,7 @@ def _older_passes(progress: Progress) -> Iterator[str]:
         yield f"  {_described(progress, key)}: {', '.join(f'{stage} {count}' for stage, count in counts.items())}"
 
 
-def _failures(progress: Progress, logs: Path) -> Iterator[str]:
+def _failures(progress: Progress, logs: Path | None) -> Iterator[str]:
     lines = defaultdict(list)
     for case in progress.cases:
         latest = progress.latest(case)
@@ -86,7 +87,7 @@ def _failures(progress: Progress, logs: Path) -> Iterator[str]:
         for result in progress.results(case):
             if result.outcome == FAILED:
                 heading = "Failed, and passed later" if latest.outcome == PASSED else "Failed"
-                log = f"; output in {logs / result.log}" if result.log else ""
+                log = f"; output in {logs / result.log}" if logs and result.log else ""
                 lines[heading].append(f"{case.name}\n    on {_described(progress, result.sources)}{log}")
     for heading, entries in sorted(lines.items(), reverse=True):
         yield f"\n{heading}:"

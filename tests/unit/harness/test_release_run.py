@@ -112,6 +112,7 @@ def test_after_a_fix_the_failure_runs_first_then_the_touched_area_and_it_stays_v
     assert small.call() == (1, "abc")
     (log,) = (small.root / "work").glob("*.txt")
     assert "it was told to fail" in log.read_text()
+    assert not (small.root / "record.txt").exists()
 
     (small.root / "fail-c").unlink()
     small.write("raft/b.py", "fixed = True")
@@ -123,6 +124,10 @@ def test_after_a_fix_the_failure_runs_first_then_the_touched_area_and_it_stays_v
     assert small.call() == (0, "cba")
     assert "Failed, and passed later:\n  tests/two/test_second.py::test_c" in small.output
     assert "older sources" not in small.output
+    committed = (small.root / "record.txt").read_text()
+    assert committed.startswith("Every test has passed")
+    assert "Failed, and passed later:\n  tests/two/test_second.py::test_c" in committed
+    assert str(small.root) not in committed
 
 
 @pytest.mark.slow
@@ -265,6 +270,7 @@ def test_the_final_tests_exist():
         ("raft/api.py", {"code", "raft"}),
         ("raft/DESIGN.md", {"manual"}),
         ("docs/evidence/release.jsonl", set()),
+        ("docs/evidence/release.txt", set()),
         ("raft/__pycache__/api.pyc", set()),
     ],
 )
