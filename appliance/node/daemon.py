@@ -209,24 +209,21 @@ class _Node:
     def __init__(self, config: NodeConfig, path: Path, vips: dict[str, VirtualIp], priorities: Priorities) -> None:
         self._config = config
         self._is_ready = False
-        postgresql = config.postgresql
-        is_witness = config.role is NodeRole.WITNESS  # it only votes in Raft, and has no PostgreSQL
-        election_max_s = config.raft.election_timeout[1]
 
         # Logs, and the ways to wake the control loop.
         self._events = events = EventLog(config.name, config.log.level, config.log.format)
-        self._audit = audit = AuditLog(config.name, config.state_dir, events)
-        defects = DefectLog(events)
-        threads = ThreadWatch(events)
-        threads.install()
-        wakeups = Wakeups()
-        wake = wakeups.wake
+        self._audit = AuditLog(config.name, config.state_dir, events)
+        self._defects = DefectLog(events)
+        self._threads = ThreadWatch(events)
+        self._threads.install()
+        self._wakeups = Wakeups()
+        self._wake = wake = self._wakeups.wake
         self._signals = Signals(wake)
 
         # The Raft replica, which holds the cluster state.
         binaries = find_programs(config)
-        self._notes = notes = open_notes(config)
-        self._raft_events = RaftEvents(self._state, events, audit, wake)
+        self._notes = open_notes(config)
+        self._raft_events = RaftEvents(self._state, events, self._audit, wake)
         self._replica = replica = CheckedReplica(
             _replica_config(config),
             ClusterMachine(),
@@ -236,173 +233,212 @@ class _Node:
             on_link=self._on_link,
             key_problem=self._key_problem,
         )
-        cluster = ClusterAccess(replica)
+        self._cluster = ClusterAccess(replica)
         self._policies = Policies()
-        site_lease = SiteLease(config, replica.view)
-        failsafe = Failsafe(config.name, replica, notes, wake)
+        self._site_lease = SiteLease(config, replica.view)
+        self._failsafe = Failsafe(config.name, replica, self._notes, wake)
 
         # This host's PostgreSQL. The guard is its parent process, and the probe is a process that tests its disks.
-        self._guard = guard = (NoGuard if is_witness else GuardClient)(config.state_dir / "guard")
-        monitor = Monitor(postgresql.socket_dir, postgresql.port)
-        self._local = local = _local_postgres(config, binaries, guard, monitor)
+        is_witness = config.role is NodeRole.WITNESS  # it only votes in Raft, and has no PostgreSQL
+        self._guard = (NoGuard if is_witness else GuardClient)(config.state_dir / "guard")
+        monitor = Monitor(config.postgresql.socket_dir, config.postgresql.port)
+        self._local = _local_postgres(config, binaries, self._guard, monitor)
         self._probe: ProbeClient | None = None
-        health = None
+        self._health: HealthWatch | None = None
         if not is_witness:
-            self._probe = ProbeClient(postgresql.data_dir, postgresql.socket, config.state_dir, config.raft.dir)
-            health = HealthWatch(Checker(config, monitor, local.log), defects.record)
-        pending_actions = PendingActions()
-        passwords = PasswordSync(local, replica, events)
+            self._probe = ProbeClient(
+                config.postgresql.data_dir, config.postgresql.socket, config.state_dir, config.raft.dir
+            )
+            self._health = HealthWatch(Checker(config, monitor, self._local.log), self._defects.record)
+        self._pending_actions = PendingActions()
+        self._passwords = PasswordSync(self._local, replica, events)
 
+        # Each builder uses the parts above, and those of the builders before it.
+        self._build_leader_and_features(config, events)
+        self._build_endpoints(config, events, vips, binaries)
+        self._build_observing_and_reporting(config, events, path)
+        self._build_loop(config, events, vips, priorities)
+
+    def _build_leader_and_features(self, config: NodeConfig, events: EventLog) -> None:
         # The Raft leader's work. Every node has these parts, because any voter can become the leader.
-        coordinator = Coordinator(replica, wake, self._log_plan, site_lease.planned, defects.record)
-        requests = RequestHandler(
-            replica,
-            coordinator.reports,
-            election_max_s,
-            serving=self._serving,
-            linked=site_lease.linked,
-            on_defect=defects.record,
+        self._coordinator = Coordinator(
+            self._replica, self._wake, self._log_plan, self._site_lease.planned, self._defects.record
         )
-        self._join_server = JoinServer(config, replica)
-        self._notifier = EventNotifier(config.cluster, config.webhooks, replica, events)
+        self._requests = RequestHandler(
+            self._replica,
+            self._coordinator.reports,
+            config.raft.election_timeout[1],
+            serving=self._serving,
+            linked=self._site_lease.linked,
+            on_defect=self._defects.record,
+        )
+        self._join_server = JoinServer(config, self._replica)
+        self._notifier = EventNotifier(config.cluster, config.webhooks, self._replica, events)
 
         # Optional features, such as backups. Each is imported when it is first needed.
-        self._features = features = Scheduler(
-            Node(config, events, cluster, local, site_lease, wake, coordinator.reports, requests.handle, audit.record)
+        self._features = Scheduler(
+            Node(
+                config,
+                events,
+                self._cluster,
+                self._local,
+                self._site_lease,
+                self._wake,
+                self._coordinator.reports,
+                self._requests.handle,
+                self._audit.record,
+            )
         )
-        self._upgrade = UpgradeSteps(config, features.call, events, wake)
+        self._upgrade = UpgradeSteps(config, self._features.call, events, self._wake)
 
+    def _build_endpoints(
+        self, config: NodeConfig, events: EventLog, vips: dict[str, VirtualIp], binaries: Binaries
+    ) -> None:
         # The HTTP API, and the routing of clients.
-        metrics_role = MetricsRole(postgresql.socket_dir, postgresql.port, cluster)
+        metrics_role = MetricsRole(config.postgresql.socket_dir, config.postgresql.port, self._cluster)
         self._queries = custom_metrics(config, metrics_role, events, self._snapshot, self._credentials)
-        self._gateway = gateway = NodeGateway(config, replica, self._join_server, lambda: local.binaries, self._queries)
+        self._gateway = NodeGateway(
+            config, self._replica, self._join_server, lambda: self._local.binaries, self._queries
+        )
         token = api_token(config.http.token_file)
-        self._api = ApiLoader(lambda: make_server(config, gateway, token, self._state, audit.record), wake)
-        self._router = router = Router(config, vips, binaries, replica, events)
-        sessions = SessionDrain(config, events, wake)
-        self._clients = clients = Clients(router, sessions, features, gateway)
+        self._api = ApiLoader(
+            lambda: make_server(config, self._gateway, token, self._state, self._audit.record), self._wake
+        )
+        self._router = Router(config, vips, binaries, self._replica, events)
+        sessions = SessionDrain(config, events, self._wake)
+        self._clients = Clients(self._router, sessions, self._features, self._gateway)
 
         # Requests from other nodes.
-        self._certificates = certificates = NodeCertificates(config, replica, events, router.pooler_tls_problem)
+        self._certificates = NodeCertificates(config, self._replica, events, self._router.pooler_tls_problem)
         self._peers = PeerHandler(
-            coordinator=coordinator,
-            handler=requests,
+            coordinator=self._coordinator,
+            handler=self._requests,
             join_server=self._join_server,
             credentials=self._credentials,
-            failsafe=failsafe,
-            validator=ConfigValidator(config, lambda: local.binaries, lambda: local.desired.parameters),
-            replica=replica,
+            failsafe=self._failsafe,
+            validator=ConfigValidator(config, lambda: self._local.binaries, lambda: self._local.desired.parameters),
+            replica=self._replica,
             events=events,
-            pause_pooler=router.pause,
-            features=features,
+            pause_pooler=self._router.pause,
+            features=self._features,
             prepare_metrics=metrics_role.answer,
-            read_audit=audit.read,
+            read_audit=self._audit.read,
             close_backends=sessions.close,
-            read_server=lambda asked: local_server.answer(config, local.log_file, local.desired.parameters, asked),
-            check_host=gateway.answer_checks,
+            read_server=lambda asked: local_server.answer(
+                config, self._local.log_file, self._local.desired.parameters, asked
+            ),
+            check_host=self._gateway.answer_checks,
         )
 
+    def _build_observing_and_reporting(self, config: NodeConfig, events: EventLog, path: Path) -> None:
         # The control loop: observing.
         reader = Reader(
             config.name,
-            local,
-            pending_actions,
+            self._local,
+            self._pending_actions,
             watchdog.section_of(config),
             self._probe,
-            pre_promote=postgresql.pre_promote[0] if postgresql.pre_promote else "",
-            upgrade=UpgradeWatch(self._upgrade, local, router, clients.drained).observe,
-            linked=site_lease.observe,
-            health=health,
+            pre_promote=config.postgresql.pre_promote[0] if config.postgresql.pre_promote else "",
+            upgrade=UpgradeWatch(self._upgrade, self._local, self._router, self._clients.drained).observe,
+            linked=self._site_lease.observe,
+            health=self._health,
         )
-        observer = Observer(member_of(config), reader, local.desired, pending_actions)
-        self._reloader = Reloader(path, config, local, observer, events, wake)
+        self._observer = Observer(member_of(config), reader, self._local.desired, self._pending_actions)
+        self._reloader = Reloader(path, config, self._local, self._observer, events, self._wake)
 
         # The control loop: reporting, which also renews the lease.
         additions = ReportAdditions(
             setup=config.setup,
-            replica=replica,
+            replica=self._replica,
             policy=self._policy,
-            defects=defects,
-            alerting=(self._notifier, threads, audit, passwords),
-            certificates=certificates,
-            router=router,
-            features=features,
-            passwords=passwords,
+            defects=self._defects,
+            alerting=(self._notifier, self._threads, self._audit, self._passwords),
+            certificates=self._certificates,
+            router=self._router,
+            features=self._features,
+            passwords=self._passwords,
             stall_history=StallHistory(config.state_dir),
         )
-        intent = ShutdownIntent()
-        reports = ReportBuilder(intent, defects, certificates.own, additions.amend)
-        silence_limit_s = max(ANSWER_LIMIT_S, election_max_s)
-        reporter = Reporter(replica, wakeups.note_response, silence_limit_s, additions.note_response)
-        self._keeper = keeper = LeaseKeeper(guard, notes, reporter, failsafe, events, site_lease.limit_s)
+        self._intent = ShutdownIntent()
+        self._reports = ReportBuilder(self._intent, self._defects, self._certificates.own, additions.amend)
+        silence_limit_s = max(ANSWER_LIMIT_S, config.raft.election_timeout[1])
+        self._reporter = Reporter(self._replica, self._wakeups.note_response, silence_limit_s, additions.note_response)
+        self._keeper = LeaseKeeper(
+            self._guard, self._notes, self._reporter, self._failsafe, events, self._site_lease.limit_s
+        )
 
+    def _build_loop(
+        self, config: NodeConfig, events: EventLog, vips: dict[str, VirtualIp], priorities: Priorities
+    ) -> None:
         # The control loop: publishing.
-        snapshots = Snapshots(config, replica.status, reporter, keeper, coordinator, events, defects)
-        scripts = postgresql.callbacks
+        snapshots = Snapshots(
+            config, self._replica.status, self._reporter, self._keeper, self._coordinator, events, self._defects
+        )
+        scripts = config.postgresql.callbacks
         callbacks = Callbacks(scripts.programs, config.cluster, scripts.timeout, events, scripts.primary_role)
         subscribers = Subscribers(
-            defects=defects,
-            local=local,
-            keeper=keeper,
-            pending_actions=pending_actions,
+            defects=self._defects,
+            local=self._local,
+            keeper=self._keeper,
+            pending_actions=self._pending_actions,
             upgrade=self._upgrade,
             priorities=priorities,
             helper_pids=tuple(vip.pid for vip in vips.values()),
-            clients=clients,
-            site_lease=site_lease,
-            features=features,
-            certificates=certificates,
-            others=(passwords, callbacks, SpaceKeeper(config, events, defects.record)),
+            clients=self._clients,
+            site_lease=self._site_lease,
+            features=self._features,
+            certificates=self._certificates,
+            others=(self._passwords, callbacks, SpaceKeeper(config, events, self._defects.record)),
             api=self._api,
         )
 
         # The control loop: acting. The executor needs the renewer, because a slow action must not cost the lease.
         renewer = Renewer(
             self._policy,
-            keeper,
-            reporter,
-            reports,
+            self._keeper,
+            self._reporter,
+            self._reports,
             snapshots,
-            on_slow_renewal=clients.route,
+            on_slow_renewal=self._clients.route,
             on_quiet_renewal=subscribers.publish_renewal,
         )
         executor = Executor(
             config.name,
-            replica,
-            local,
-            guard,
-            notes,
-            pending_actions,
+            self._replica,
+            self._local,
+            self._guard,
+            self._notes,
+            self._pending_actions,
             events,
-            wake,
-            pre_promote=Hook(postgresql.pre_promote or (), scripts.timeout, events.emit),
-            before_stop=Hook(postgresql.before_stop or (), scripts.timeout, events.emit),
+            self._wake,
+            pre_promote=Hook(config.postgresql.pre_promote or (), scripts.timeout, events.emit),
+            before_stop=Hook(config.postgresql.before_stop or (), scripts.timeout, events.emit),
             reread=self._reloader.ask,
-            drained=clients.drained,
+            drained=self._clients.drained,
             keep_lease=renewer.keep_lease,
         )
         self._loop = ControlLoop(
             config=config,
-            replica=replica,
+            replica=self._replica,
             policies=self._policies,
             events=events,
-            defects=defects,
-            local=local,
-            notes=notes,
-            guard=guard,
-            keeper=keeper,
-            failsafe=failsafe,
-            observer=observer,
-            shutdown=intent,
-            decisions=DecisionLog(events, defects),
+            defects=self._defects,
+            local=self._local,
+            notes=self._notes,
+            guard=self._guard,
+            keeper=self._keeper,
+            failsafe=self._failsafe,
+            observer=self._observer,
+            shutdown=self._intent,
+            decisions=DecisionLog(events, self._defects),
             executor=executor,
-            coordinator=coordinator,
-            reports=reports,
-            reporter=reporter,
+            coordinator=self._coordinator,
+            reports=self._reports,
+            reporter=self._reporter,
             snapshots=snapshots,
             publish=subscribers.publish,
             renewer=renewer,
-            wakeups=wakeups,
+            wakeups=self._wakeups,
         )
 
     def run(self) -> int:
