@@ -25,8 +25,8 @@ TAGS = Tag("pg2", {"nosync": True}), Tag("pg3", {"nosync": True})
 
 
 class Leader(Deciding):
-    def __init__(self, number):
-        super().__init__(state(format=number))
+    def __init__(self):
+        super().__init__(state())
         self.outcomes = {}
         self.change()
 
@@ -42,9 +42,9 @@ class Leader(Deciding):
         return self.handler.handle(OperatorRequest("k", "anna", request, digest=digest_of(request)))
 
 
-@pytest.fixture(params=[3, 4])
-def leader(request):
-    return Leader(request.param)
+@pytest.fixture
+def leader():
+    return Leader()
 
 
 @pytest.fixture
@@ -105,33 +105,17 @@ def test_a_retry_returns_no_unregistered_secret(send):
 
 def test_the_operation_shows_its_request(send, leader):
     stored = send("POST /api/v1/switchovers", {"allow_slot_loss": True}).json()["request"]
-    assert stored["allow_slot_loss"] if leader.state.format == 4 else stored is None
+    assert stored["allow_slot_loss"]
 
 
-@pytest.mark.parametrize(
-    "answer",
-    [OperatorAnswer("refused", "k", "operation.known"), OperatorAnswer("accepted", "k", "", "restart k is done")],
-)
-def test_the_node_compares_what_an_older_raft_leader_does_not(node, trusted, monkeypatch, answer):
-    (old := Leader(3)).ask(RESTARTS[0])
-
-    def catch_up(_limit_s):
-        node.value = replace(node.value, state=old.state)
-        return done("")
-
-    node.answer = answer
-    monkeypatch.setattr(node, "catch_up", catch_up)
-    other = trusted.post("/api/v1/restarts", json={"members": ["pg3"]}, headers={"idempotency-key": "k"})
-    assert other.json()["code"] == "idempotency.mismatch"
 
 
 @pytest.mark.parametrize("pair", [RESTARTS, TAGS])
 def test_the_next_raft_leader_never_accepts_another_request(leader, pair):
     assert leader.ask(pair[0]).outcome == "accepted"
     leader.change()
-    recorded = leader.state.format == 4 or pair is RESTARTS
-    assert leader.ask(pair[1]).code == ("idempotency.mismatch" if recorded else "outcome.unknown")
-    assert (leader.ask(pair[0]).outcome, len(leader.commands)) == ("accepted" if recorded else "unknown", 1)
+    assert leader.ask(pair[1]).code == "idempotency.mismatch"
+    assert (leader.ask(pair[0]).outcome, len(leader.commands)) == ("accepted", 1)
 
 
 @pytest.mark.parametrize("pair", [RESTARTS, TAGS])
@@ -157,6 +141,13 @@ def test_a_refusal_by_the_log_does_not_use_the_key_up(leader):
 
 
 def test_an_operation_that_is_no_longer_listed_does_not_run_again():
-    (leader := Leader(4)).ask(RESTARTS[0])
+    (leader := Leader()).ask(RESTARTS[0])
     leader.state, leader.outcomes = replace(leader.state, operations=()), {}
     assert (leader.ask(RESTARTS[0]).code, len(leader.commands)) == ("operation.ended", 1)
+
+
+def test_the_key_of_an_operation_that_no_request_has_started_is_taken(leader):
+    leader.ask(RESTARTS[0])
+    leader.state = replace(leader.state, receipts=())
+    leader.change()
+    assert (leader.ask(RESTARTS[0]).code, len(leader.commands)) == ("idempotency.mismatch", 1)
