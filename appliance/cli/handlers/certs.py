@@ -25,7 +25,6 @@ from appliance.node.tls.peer_renewal import request_renewal
 
 _SHOWN = 16
 """How many characters of a fingerprint or CA name to show. They are only used for comparison."""
-_LONGEST = timedelta(days=100 * 365)
 
 
 def init(cluster: str, directory: str, valid_for: str) -> int:

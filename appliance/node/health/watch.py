@@ -16,7 +16,7 @@ from appliance.ha.model.health import Health, fault_subjects
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.session_protection import members_need_module, with_missing_module
-from appliance.node.health.checker import ROUND_S, Checker, Result, Server
+from appliance.node.health.checker import ROUND_S, Checker, Server
 from appliance.node.health.damage import with_known_damage
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.runtime.defect_log import contained
@@ -41,10 +41,6 @@ class HealthWatch:
         self._accepted: frozenset[str] = frozenset()
         """The faults that it had when an operation named it as the next primary."""
         self.alerts: tuple[Alert, ...] = ()
-
-    @property
-    def result(self) -> Result:
-        return self._checker.result
 
     @property
     def unlogged_bytes(self) -> int:

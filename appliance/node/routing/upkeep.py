@@ -29,7 +29,6 @@ Login = tuple[str, str]
 
 class Upkeep:
     def __init__(self, console: Console) -> None:
-        self._console = console
         self._logins = HungLogins(console)
         self._databases = UnusedDatabases(console)
 

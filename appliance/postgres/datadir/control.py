@@ -46,8 +46,6 @@ class ControlData:
     max_locks_per_xact: int
     wal_was_reset: bool = False
     """pg_resetwal records wal_level = minimal, with which no member ever runs."""
-    next_xid: int = 0
-    """The next transaction ID at the last checkpoint, including its epoch."""
 
     @property
     def cleanly_shut_down(self) -> bool:
@@ -84,7 +82,6 @@ def parse_control(text: str) -> ControlData:
 
 
 def _control(value: dict[str, str]) -> ControlData:
-    epoch, xid = map(int, value.get("Latest checkpoint's NextXID", "0:0").split(":"))
     return ControlData(
         system_identifier=value["Database system identifier"],
         state=ControlState(value["Database cluster state"]),
@@ -101,5 +98,4 @@ def _control(value: dict[str, str]) -> ControlData:
         max_prepared_xacts=int(value["max_prepared_xacts setting"]),
         max_locks_per_xact=int(value["max_locks_per_xact setting"]),
         wal_was_reset=value.get("wal_level setting") == "minimal",
-        next_xid=epoch << 32 | xid,
     )
