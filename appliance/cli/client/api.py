@@ -184,7 +184,7 @@ def quick_read(path: str) -> Document:
 
 
 def _while_awake(endpoint: Endpoint, send: Callable[[], Answer]) -> Answer:
-    from appliance.cli.client.long_request import watched  # slow to import
+    from appliance.background import watched  # slow to import
 
     def ping() -> None:
         try:

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Callable
 from typing import TypeVar
 
+from appliance.background import in_background
 from appliance.cli.client.api import Client, Document
-from appliance.cli.client.background import in_background
 
 T = TypeVar("T")
 

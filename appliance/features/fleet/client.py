@@ -13,8 +13,8 @@ from queue import Empty, SimpleQueue
 from threading import Lock, Semaphore
 from typing import TypeVar
 
+from appliance.background import in_background
 from appliance.cli.client.api import READ_LIMIT_S, Document
-from appliance.cli.client.background import in_background
 from appliance.cli.client.http import NoAnswerError, call, tls_context
 from appliance.cli.client.target import Endpoint
 from appliance.cli.term.exits import Code, CommandError

@@ -7,9 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
+from appliance.background import in_background
 from appliance.cli.client import contexts
 from appliance.cli.client.api import Document
-from appliance.cli.client.background import in_background
 from appliance.cli.client.target import Endpoint, context_target, node_url
 from appliance.cli.client.verdicts import Subject, narrowed
 from appliance.cli.handlers import doctor

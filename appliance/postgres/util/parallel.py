@@ -1,10 +1,12 @@
 """Run the independent parts of one job at the same time."""
 
-import threading
 from collections import deque
 from collections.abc import Callable, Generator, Iterable
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from functools import partial
 from typing import TypeVar
+
+from appliance.background import in_background
 
 Item = TypeVar("Item")
 Value = TypeVar("Value")
@@ -18,18 +20,9 @@ def in_order(
     Unlike an executor, this takes the items one by one, and a hung call does not delay the exit of the process.
     """
     running = deque[tuple[Item, Future[Value]]]()
-
-    def run(item: Item, future: Future[Value]) -> None:
-        try:
-            future.set_result(work(item))
-        except Exception as error:  # noqa: BLE001  the caller gets it
-            future.set_exception(error)
-
     try:
         for item in items:
-            future = Future[Value]()
-            threading.Thread(target=run, args=(item, future), name="transfer", daemon=True).start()
-            running.append((item, future))
+            running.append((item, in_background(partial(work, item), "transfer")))
             if len(running) >= at_once:
                 yield running[0][0], running.popleft()[1].result()
         while running:

@@ -4,8 +4,10 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterator
-from concurrent.futures import Future, wait
+from concurrent.futures import wait
 from contextlib import contextmanager
+
+from appliance.background import in_background
 
 _EVERY_S = 0.1
 _local = threading.local()
@@ -36,17 +38,8 @@ def run_blocking(work: Callable[[], None]) -> None:
     """Complete `work`, in another thread if this one has a duty."""
     if getattr(_local, "duty", None) is None:
         return work()
-    done = Future[None]()
-
-    def run() -> None:
-        try:
-            work()
-            done.set_result(None)
-        except Exception as error:  # noqa: BLE001
-            done.set_exception(error)
-
     try:
-        threading.Thread(target=run, name="disk", daemon=True).start()
+        done = in_background(work, "disk")
     except RuntimeError:  # out of threads
         return work()
     wait_until(lambda seconds: wait([done], seconds).done, math.inf)

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 import psutil
 
-from appliance.cli.client.long_request import watched
+from appliance.background import watched
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
 from appliance.cluster.addresses import join_address
