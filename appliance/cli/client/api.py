@@ -61,12 +61,7 @@ class Client:
 
     def read(self, path: str) -> Document:
         """Return the first successful response, even from a node without a quorum. Raise CommandError otherwise."""
-        answer = self.get(path)
-        if not answer.ok:
-            code = Code.NOT_ALLOWED if answer.status == HTTPStatus.FORBIDDEN else Code.FAILED
-            raise CommandError(code, answer.text("detail") or f"HTTP {answer.status}")
-        document: Document = answer.body
-        return document
+        return document_of(self.get(path))
 
     def cluster(self) -> Document:
         return self.view("/api/v1/cluster")
@@ -194,6 +189,15 @@ def _while_awake(endpoint: Endpoint, send: Callable[[], Answer]) -> Answer:
             raise
 
     return watched(send, ping, _PING_S)
+
+
+def document_of(answer: Answer) -> Document:
+    """Return the body of a successful read. Raise CommandError for any other response."""
+    if not answer.ok:
+        code = Code.NOT_ALLOWED if answer.status == HTTPStatus.FORBIDDEN else Code.FAILED
+        raise CommandError(code, answer.text("detail") or f"HTTP {answer.status}")
+    document: Document = answer.body
+    return document
 
 
 def _knowledge(view: Answer) -> tuple[int, bool, int]:

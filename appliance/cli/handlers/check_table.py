@@ -72,3 +72,9 @@ def refused(
     checks = answer.body.get("checks", [])
     code = Code.CHANGED if answer.code in _CONFLICTS else Code.REFUSED
     return CommandError(code, f"{what} refused: {answer.text('detail')} ({answer.code}){hint}", lines_of(checks))
+
+
+def raise_if_refused(what: str, answer: Answer) -> None:
+    """Fail with the node's reason and its checks, unless the request has succeeded."""
+    if not answer.ok:
+        raise refused(what, answer)

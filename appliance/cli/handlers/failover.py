@@ -11,7 +11,7 @@ from typing import Any
 
 from appliance.cli.client.api import Document, connect
 from appliance.cli.client.http import Answer
-from appliance.cli.handlers.check_table import check_lines, refused
+from appliance.cli.handlers.check_table import check_lines, raise_if_refused
 from appliance.cli.handlers.operation import (
     ChangeRequest,
     carry_out,
@@ -57,8 +57,7 @@ def failover_with_loss(to: str, reason: str, stated: Stated, manner: RunOptions,
     if manner.dry_run:
         _emit(shown, manner.output)
         return Code.DONE
-    if not shown.ok:
-        raise refused("failover", shown)
+    raise_if_refused("failover", shown)
     say(sys.stderr, *_lines(shown))
     prospect = shown.body["prospect"]
     name = stated.cluster if manner.yes else typed("Type the cluster name to accept this permanent data loss: ")
@@ -67,8 +66,7 @@ def failover_with_loss(to: str, reason: str, stated: Stated, manner: RunOptions,
     body |= {"cluster": name, "accepts": prospect["accepts"] | {"stopped": _stopped(prospect, stated, manner)}}
     operation = secrets.token_hex(8)
     answer = client.change(_PATH, body, operation=operation)
-    if not answer.ok:
-        raise refused("failover", answer)
+    raise_if_refused("failover", answer)
     return conclude(client, answer, operation, manner)
 
 

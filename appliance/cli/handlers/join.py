@@ -10,7 +10,7 @@ import yaml
 from appliance.cli.client.api import connect
 from appliance.cli.client.node_file import load
 from appliance.cli.client.target import host_config
-from appliance.cli.handlers.check_table import refused
+from appliance.cli.handlers.check_table import raise_if_refused
 from appliance.cli.handlers.printed_token import read_token
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
@@ -51,8 +51,7 @@ def invite(name: str, role: str, valid_for: str, output: Format) -> int:
     client = connect()
     members = {member["name"] for member in client.cluster()["members"]} if output is Format.TABLE else set()
     answer = client.change("/api/v1/members", body)
-    if not answer.ok:
-        raise refused("members add", answer)
+    raise_if_refused("members add", answer)
     line = f"appliance join --token {answer.body['token']}"
     cells = [answer.body[key] for key in ("member", "role", "expires_at")]
     emit(

@@ -4,10 +4,9 @@ import sys
 import time
 from collections.abc import Collection, Iterable, Iterator
 from datetime import UTC, datetime, timedelta
-from http import HTTPStatus
 from urllib.parse import urlencode
 
-from appliance.cli.client.api import Client, Document, connect
+from appliance.cli.client.api import Client, Document, connect, document_of
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted, say
 from appliance.words import escaped
@@ -90,11 +89,7 @@ def _postgres_logs(
 def _ask_postgres(client: Client, members: Collection[str], level: str, since_s: float) -> Document:
     query = {"after": f"{max(0.0, time.time() - max(0.0, since_s)):.3f}", "level": level, "member": ",".join(members)}
     answer = client.get(f"/api/v1/logs/postgres?{urlencode(query)}", limit_s=_POSTGRES_LIMIT_S)
-    if not answer.ok:
-        code = Code.NOT_ALLOWED if answer.status == HTTPStatus.FORBIDDEN else Code.FAILED
-        raise CommandError(code, answer.text("detail") or f"HTTP {answer.status}")
-    found: Document = answer.body
-    return found
+    return document_of(answer)
 
 
 def _caveats(found: Document) -> Iterator[str]:

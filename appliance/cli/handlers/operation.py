@@ -22,7 +22,7 @@ from appliance.cli.client.api import (
 )
 from appliance.cli.client.deadline import Deadline, StallLimit
 from appliance.cli.client.http import Answer
-from appliance.cli.handlers.check_table import check_lines, prompt_lines, refused
+from appliance.cli.handlers.check_table import check_lines, prompt_lines, raise_if_refused, refused
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, say
@@ -145,8 +145,7 @@ def request(client: Client, change: ChangeRequest, manner: RunOptions, operation
     if not manner.yes:
         confirm(change.what, change.question)
     answer = change.send(client, operation)
-    if not answer.ok:
-        raise refused(change.what, answer)
+    raise_if_refused(change.what, answer)
     return answer
 
 
@@ -176,8 +175,7 @@ def emit_checks(what: str, answer: Answer, output: Format) -> None:
     if answer.ok or output is not Format.TABLE:
         rows = [[c["code"], c["candidate"], str(c["ok"]).lower(), c["detail"]] for c in checks]
         emit(answer.body, Table(["CHECK", "CANDIDATE", "OK", "DETAIL"], rows), output, text=_verdict(answer))
-    if not answer.ok:
-        raise refused(what, answer)
+    raise_if_refused(what, answer)
 
 
 def _verdict(answer: Answer) -> list[str]:
@@ -329,8 +327,7 @@ def bootstrap(timeout_s: float, wait: bool, output: Format, dry_run: bool = Fals
     if dry_run:
         emit_checks("bootstrap", answer, output)
         return Code.DONE
-    if not answer.ok:
-        raise refused("bootstrap", answer)
+    raise_if_refused("bootstrap", answer)
     if not wait:
         emit(answer.body, Table(["ID"], [[operation]]), output, text=[operation])
         return Code.UNKNOWN

@@ -14,7 +14,7 @@ from textual.widgets import Footer, Static
 
 from appliance.cli.client.api import Client, Document, connect
 from appliance.cli.handlers import explain
-from appliance.cli.handlers.check_table import check_lines, refused
+from appliance.cli.handlers.check_table import check_lines, raise_if_refused
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.top.drawing import body, head, joined, text
 from appliance.cli.top.poller import Poller, aside
@@ -127,8 +127,7 @@ class Switchover(Sheet):
         change = {"from": self._leader, "to": self._targets[0]}
         what = f"switchover from {self._leader} to {change['to'] or 'the best candidate'}"
         answer = self._client.change("/api/v1/switchovers", change, dry_run=self._dry_run)
-        if not answer.ok:
-            raise refused(what, answer)
+        raise_if_refused(what, answer)
         checks = check_lines(answer.body.get("checks", []))
         return [f"{what}? {self._effect}", answer.text("message"), "", *checks]
 

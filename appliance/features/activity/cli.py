@@ -7,7 +7,7 @@ from http import HTTPStatus
 from urllib.parse import urlencode
 
 from appliance.cli.client.api import Client, Document, connect
-from appliance.cli.handlers.check_table import refused
+from appliance.cli.handlers.check_table import raise_if_refused
 from appliance.cli.handlers.operation import confirm, expect_terminal
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
@@ -121,7 +121,6 @@ def _send(client: Client, verb: str, body: Document, *, dry_run: bool) -> Docume
         subject = f"process {body['pid']}" if "pid" in body else "a session"
         message = f"outcome unknown: {subject} may have been signalled, but was not seen to react"
         raise CommandError(Code.UNKNOWN, f"{message}; check `appliance activity`") from None
-    if not answer.ok:
-        raise refused(f"activity {verb}", answer)
+    raise_if_refused(f"activity {verb}", answer)
     result: Document = answer.body
     return result

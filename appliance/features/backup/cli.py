@@ -4,7 +4,7 @@ import time
 from collections.abc import Iterator
 
 from appliance.cli.client.api import REPOSITORY_LIMIT_S, Document, connect
-from appliance.cli.handlers.check_table import refused
+from appliance.cli.handlers.check_table import raise_if_refused
 from appliance.cli.handlers.operation import emit_checks
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit
@@ -14,8 +14,7 @@ from appliance.words import size, span, utc
 
 def listed(output: Format, *, second: bool = False) -> int:
     answer = connect().get("/api/v1/backups")
-    if not answer.ok:
-        raise refused("backup list", answer)
+    raise_if_refused("backup list", answer)
     if (view := answer.body.get("second") if second else answer.body) is None:
         raise CommandError(Code.REFUSED, "the second repository is not enabled; see the setting backup.second")
     rows = [

@@ -3,7 +3,7 @@
 import sys
 
 from appliance.cli.client.api import Document, connect, expect_features
-from appliance.cli.handlers.check_table import refused
+from appliance.cli.handlers.check_table import raise_if_refused
 from appliance.cli.handlers.operation import ChangeRequest, request
 from appliance.cli.handlers.printed_token import read_token
 from appliance.cli.options import RunOptions
@@ -16,8 +16,7 @@ from appliance.features.sites.text import site_lines
 def invite(peer: str, kind: str, valid_for: str, output: Format) -> int:
     body = {"peer": peer, "kind": kind, "valid_for": valid_for}
     answer = connect().change("/api/v1/links/invitations", body)
-    if not answer.ok:
-        raise refused("link invite", answer)
+    raise_if_refused("link invite", answer)
     cells = [answer.body[key] for key in ("id", "kind", "expires_at", "token")]
     emit(answer.body, Table(["ID", "KIND", "EXPIRES", "TOKEN"], [cells]), output, text=[cells[3]])
     if output is Format.TABLE:

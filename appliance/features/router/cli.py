@@ -3,7 +3,7 @@
 import sys
 
 from appliance.cli.client.api import connect
-from appliance.cli.handlers.check_table import refused
+from appliance.cli.handlers.check_table import raise_if_refused
 from appliance.cli.handlers.operation import ChangeRequest, request
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code
@@ -19,8 +19,7 @@ def invite(name: str, roles: list[str], valid_for: str, output: Format) -> int:
     if valid_for:
         body["valid_for"] = valid_for
     answer = connect().change("/api/v1/routers/invitations", body)
-    if not answer.ok:
-        raise refused("router invite", answer)
+    raise_if_refused("router invite", answer)
     cells = [answer.body[key] for key in ("id", "name", "token")]
     emit(answer.body, Table(["ID", "NAME", "TOKEN"], [cells]), output, text=[cells[2]])
     if output is Format.TABLE:

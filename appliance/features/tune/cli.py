@@ -5,7 +5,7 @@ from urllib.parse import urlencode
 
 from appliance.cli.client.api import Document, connect
 from appliance.cli.handlers import config_outcome
-from appliance.cli.handlers.check_table import refused
+from appliance.cli.handlers.check_table import raise_if_refused
 from appliance.cli.handlers.operation import ChangeRequest, request
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
@@ -25,8 +25,7 @@ def _suggestions(tuning: Document) -> list[str]:
 def tune(reason: str, manner: RunOptions) -> int:
     client = connect()
     answer = client.get("/api/v1/config/tuning?consistency=linearizable")
-    if not answer.ok:
-        raise refused(_WHAT, answer)
+    raise_if_refused(_WHAT, answer)
     tuning, version = answer.body, answer.body["version"]
     if tuning["problem"]:
         hint = "nothing was changed; start or remove those members, and try again"
@@ -43,8 +42,8 @@ def tune(reason: str, manner: RunOptions) -> int:
     path = f"/api/v1/config?{urlencode({'reason': reason or _WHAT})}"
     change = ChangeRequest(_WHAT, path, tuning["patch"], "Apply the tuned values?", f'"{version}"', "PATCH")
     if tuning["patch"] and manner.dry_run:
-        if not (tried := change.send(client, dry_run=True)).ok:
-            raise refused(_WHAT, tried)
+        tried = change.send(client, dry_run=True)
+        raise_if_refused(_WHAT, tried)
         tests = (check["detail"] for check in tried.body["checks"] if check["code"] == "config.parameters")
         result = [*dict.fromkeys(tests), tried.text("message")]
     elif tuning["patch"]:

@@ -13,7 +13,7 @@ from appliance.ha.admission.idempotency import digest_of
 from appliance.ha.model.requests import Pause, Restart, Tag
 from appliance.node.leader.request_handler import RequestHandler
 from appliance.node.runtime.rpc import decode, encode
-from appliance.status.snapshot import OperatorAnswer, OperatorRequest
+from appliance.status.snapshot import OperatorRequest
 from raft import Refused
 from tests.unit.cluster.building import state
 from tests.unit.node.building import done
@@ -106,8 +106,6 @@ def test_a_retry_returns_no_unregistered_secret(send):
 def test_the_operation_shows_its_request(send, leader):
     stored = send("POST /api/v1/switchovers", {"allow_slot_loss": True}).json()["request"]
     assert stored["allow_slot_loss"]
-
-
 
 
 @pytest.mark.parametrize("pair", [RESTARTS, TAGS])
