@@ -54,3 +54,8 @@ def utc_datetime(unix_s: float) -> datetime:
 def utc(unix_s: float) -> str:
     """Format a time as `2026-12-26 13:05:00+00`, which `--to` accepts. Fractions of a second are dropped."""
     return f"{utc_datetime(unix_s):%Y-%m-%d %H:%M:%S}+00"
+
+
+def iso_time(unix_s: float) -> str:
+    """Format a time as `2026-12-26T13:05:00+00:00`, for a JSON document."""
+    return utc_datetime(unix_s).isoformat(timespec="seconds")

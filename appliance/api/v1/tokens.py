@@ -12,7 +12,7 @@ from appliance.api.v1.submission import accepted, create_token, responses
 from appliance.cluster.api_tokens import digest, told
 from appliance.cluster.records import ApiToken
 from appliance.ha.model import requests
-from appliance.words import utc_datetime
+from appliance.words import iso_time
 
 _GIVEN = responses(
     (200, DryRun, "The result of a dry run."), (201, TokenView, "The new token. Its secret is shown only once.")
@@ -35,7 +35,7 @@ async def give(asked: Submitted, body: TokenBody) -> JSONResponse:
         name=body.name,
         digest=digest(secret),
         right=body.right,
-        at=_time(now_unix_s),
+        at=iso_time(now_unix_s),
         requester=asked.requester.name,
         expires_unix_s=now_unix_s + parse_duration_s("valid_for", body.valid_for) if body.valid_for else None,
     )
@@ -57,9 +57,5 @@ async def revoke(token: str, asked: Submitted) -> JSONResponse:
 
 
 def _view(token: ApiToken, secret: str | None = None) -> TokenView:
-    expires_at = None if token.expires_unix_s is None else _time(token.expires_unix_s)
+    expires_at = None if token.expires_unix_s is None else iso_time(token.expires_unix_s)
     return TokenView(token.id, token.name, token.right, token.at, token.requester, expires_at, secret)
-
-
-def _time(unix_s: float) -> str:
-    return utc_datetime(unix_s).isoformat(timespec="seconds")

@@ -16,6 +16,7 @@ from appliance.cli.client.demo_layout import DemoNode, Layout
 from appliance.cli.demo.processes import end_leftovers, note, own_command
 from appliance.cli.demo.router import stop_router
 from appliance.cli.term.output import say
+from appliance.node.runtime.clock import boottime_s
 
 RESTART_AFTER_S = 1.0
 LOOK_S = 0.1
@@ -68,7 +69,7 @@ class Supervisor:
         """Start the nodes that are due and handle those that have exited."""
         for child in self.children:
             if child.process is None:
-                if _now_s() >= child.start_at_s:
+                if boottime_s() >= child.start_at_s:
                     self._start(child)
             elif child.process.poll() is not None:
                 self._ended(child, child.process.returncode)
@@ -93,8 +94,8 @@ class Supervisor:
         held_s = _held_until_s(child.node)
         child.process = None
         child.exits += 1
-        child.start_at_s = max(_now_s() + RESTART_AFTER_S, held_s)
-        again_s = child.start_at_s - _now_s()
+        child.start_at_s = max(boottime_s() + RESTART_AFTER_S, held_s)
+        again_s = child.start_at_s - boottime_s()
         # The log of a killed process does not explain its exit.
         why = f": {last_line(child.node)}" if code > 0 else ""
         say(sys.stderr, f"{child.node.name}: node process exited ({_shown(code)}){why}; restarting in {again_s:.0f} s")
@@ -128,10 +129,6 @@ def _held_until_s(node: DemoNode) -> float:
         return float(node.hold.read_text(encoding="utf-8"))
     except (OSError, ValueError):
         return 0.0
-
-
-def _now_s() -> float:
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def _shown(code: int) -> str:

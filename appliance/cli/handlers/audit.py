@@ -3,7 +3,6 @@
 import os
 import sys
 from collections.abc import Mapping
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from urllib.parse import urlencode
 
@@ -19,8 +18,7 @@ from appliance.status.audit import AuditRecord, other_login_uid, with_person
 def audit(since_s: float | None, limit: int, kind: str, output: Format) -> int:
     query = {"limit": str(limit), "kind": kind}
     if since_s is not None:
-        start = datetime.now(UTC) - timedelta(seconds=since_s)
-        query["after"] = start.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+        query["after"] = wall_time(since_s)
     found = connect().read(f"/api/v1/audit?{urlencode(query)}")
     for member in found["silent"]:
         say(sys.stderr, f"appliance: {member} is unreachable; its records are not included")

@@ -3,12 +3,12 @@
 import sys
 import time
 from collections.abc import Collection, Iterable, Iterator
-from datetime import UTC, datetime, timedelta
 from urllib.parse import urlencode
 
 from appliance.cli.client.api import Client, Document, connect, document_of
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted, say
+from appliance.node.runtime.clock import wall_time
 from appliance.words import escaped
 
 LOOK_S = 1.0
@@ -30,7 +30,7 @@ def logs(
         return _postgres_logs(client, members, level, since_s, follow, output)
     if members:
         _expect_members(client, members)
-    lines, silent = _ask(client, _time(since_s))
+    lines, silent = _ask(client, wall_time(since_s))
     for member in silent:
         say(sys.stderr, f"appliance: {member} is unreachable; its log lines are not included")
     shown = {_key(line) for line in lines}
@@ -38,7 +38,7 @@ def logs(
     while follow:
         time.sleep(LOOK_S)
         try:
-            lines, _ = _ask(client, _time(_LATE_S))
+            lines, _ = _ask(client, wall_time(_LATE_S))
         except CommandError:
             continue  # no node is reachable at the moment
         news = [line for line in lines if _key(line) not in shown]
@@ -115,11 +115,6 @@ def _show_postgres(lines: list[Document], output: Format) -> None:
 def _ask(client: Client, after: str) -> tuple[list[Document], list[str]]:
     found = client.read(f"/api/v1/logs?{urlencode({'after': after})}")
     return found["lines"], found["silent"]
-
-
-def _time(ago_s: float) -> str:
-    then = datetime.now(UTC) - timedelta(seconds=ago_s)
-    return then.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def _key(line: Document) -> tuple[str, ...]:

@@ -28,7 +28,7 @@ from appliance.frozen import frozen, replace
 from appliance.ha.model.pooled_clients import PooledClients
 from appliance.node.runtime.clock import boottime_s
 from appliance.status.current import CurrentStatus
-from appliance.words import utc_datetime
+from appliance.words import iso_time
 from raft.errors import ReplicaError
 
 _ASK_LIMIT_S = 3.0
@@ -85,14 +85,10 @@ async def _ask(dispatcher: Dispatcher, question: AskRouters) -> bytes:
     raise ProblemError(problem(503, "router.unavailable", "no member has answered", hint="try again"))
 
 
-def _time(unix_s: float) -> str:
-    return utc_datetime(unix_s).isoformat(timespec="seconds")
-
-
 def _view(token: RouterToken, terms: RouterTokenTerms | None) -> RouterTokenView:
     if terms is None:
         return RouterTokenView(token.id, token.name, token.roles, None, None, None)
-    expires_at = None if terms.expires_unix_s is None else _time(terms.expires_unix_s)
+    expires_at = None if terms.expires_unix_s is None else iso_time(terms.expires_unix_s)
     return RouterTokenView(token.id, token.name, token.roles, terms.at, terms.requester, expires_at)
 
 
@@ -118,7 +114,7 @@ async def invite_router(asked: Submitted, body: RouterInviteBody) -> JSONRespons
     """Create a token with which routers follow this cluster."""
     secret, number = secrets.token_urlsafe(32), secrets.token_hex(6)
     stored = RouterToken(number, body.name or number, tuple(sorted(set(body.roles))), digest(secret))
-    terms = RouterTokenTerms(asked.requester.name, _time(time.time()), (), _expiry_unix_s(body.valid_for))
+    terms = RouterTokenTerms(asked.requester.name, iso_time(time.time()), (), _expiry_unix_s(body.valid_for))
     asked = asked.as_given(body)
     reply = await accepted(asked.dispatcher, replace(asked.for_(InviteRouter(stored, terms=terms)), dry_run=True))
     directory: Directory = from_json(Directory, json.loads(await _ask(asked.dispatcher, AskRouters(True)))[1])
