@@ -13,6 +13,7 @@ import json
 import time
 from collections import deque
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -246,11 +247,7 @@ class Journal(Log):
     def _read(self, cluster: str, name: str) -> Header | None:
         if not self._disk.exists(FILE_NAME):
             return None
-        file = self._disk.open(FILE_NAME)
-        try:
-            data = file.read()
-        finally:
-            file.close()
+        data = read_file(self._disk, FILE_NAME)
         with explained(self.path):
             header = read_header(data)
             self._check_owner(header.identity, cluster, name)
@@ -309,17 +306,11 @@ def _keep_reserve(disk: Disk) -> None:
 
 
 def read_file(disk: Disk, name: str) -> bytes:
-    file = disk.open(name)
-    try:
+    with closing(disk.open(name)) as file:
         return file.read()
-    finally:
-        file.close()
 
 
 def write_file(disk: Disk, name: str, data: bytes) -> None:
-    file = disk.create(name)
-    try:
+    with closing(disk.create(name)) as file:
         file.write(data, 0)
         file.sync()
-    finally:
-        file.close()

@@ -22,6 +22,7 @@ from appliance.postgres.config.modules import (
 )
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import sync_file
 from appliance.postgres.util.subprocesses import run
 
 SOURCES = {
@@ -59,8 +60,7 @@ def build(
         record.write_text(f"{source}\n{fingerprint(binaries, new)}\n")
         record.chmod(0o644)
         for file in (record, new):
-            with file.open("rb") as written:
-                os.fsync(written.fileno())
+            sync_file(file)
             file.replace(module.with_name(file.name))  # a running server keeps the old file
     return module, True
 

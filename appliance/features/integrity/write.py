@@ -20,7 +20,7 @@ from appliance.postgres.datadir.directory import beside
 from appliance.postgres.datadir.incarnation import stored_incarnation
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.files import read_text, remove_durably, sync_directory, write_atomically
+from appliance.postgres.util.files import read_text, remove_durably, sync_directory, sync_file, write_atomically
 from appliance.postgres.util.subprocesses import run
 from appliance.words import counted
 
@@ -58,8 +58,7 @@ def _name(path: str, block: int) -> str:
 
 def _sync(directory: Path) -> None:
     for path in directory.iterdir():
-        with path.open("rb") as file:
-            os.fsync(file.fileno())
+        sync_file(path)
     sync_directory(directory)
 
 

@@ -4,7 +4,7 @@ import re
 import select
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from contextvars import ContextVar
 from typing import Self
 
@@ -56,11 +56,8 @@ def ask(conninfo: str, sql: str, *, limit_s: float) -> list[Row]:
         if conninfo not in wires or wires[conninfo].closed:
             wires[conninfo] = SqlConnection.connect_with_reserve(conninfo, until_s)
         return wires[conninfo].ask(sql, (), until_s)
-    wire = SqlConnection.connect_with_reserve(conninfo, until_s)
-    try:
+    with closing(SqlConnection.connect_with_reserve(conninfo, until_s)) as wire:
         return wire.ask(sql, (), until_s)
-    finally:
-        wire.close()
 
 
 class SqlConnection:

@@ -6,11 +6,10 @@ import signal
 import time
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 
 from appliance.postgres.client.connection import Row, SqlConnection, ask
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.process_io import children, title
+from appliance.postgres.util.process_io import children, parent, title
 from appliance.postgres.util.stall import Stall, server_processes
 
 CONNECT_LIMIT_S = 120.0
@@ -30,7 +29,7 @@ def ask_long(
     def processes() -> list[int]:
         pid = wire.backend_pid
         names = [f"parallel worker for PID {pid}", *["checkpointer"] * bool(_AWAITS_CHECKPOINT.match(sql))]
-        return [pid, *server_processes(_parent(pid), *names)]
+        return [pid, *server_processes(parent(pid), *names)]
 
     return wire.ask(sql, parameters, Stall(processes, limit_s=stall_s))
 
@@ -50,7 +49,7 @@ def ask_yielding(wire: SqlConnection, sql: str, parameters: Sequence[str], cance
 def _may_block(pid: int) -> bool:
     """Without update_process_title, nothing shows the commands of other sessions."""
     has_titles = title(pid).rstrip().endswith(("PARSE", "BIND", "SELECT", "idle"))
-    return not has_titles or any(" DATABASE" in title(each) for each in children(_parent(pid) or 0))
+    return not has_titles or any(" DATABASE" in title(each) for each in children(parent(pid)))
 
 
 def backends(conninfo: str, *programs: str) -> list[int]:
@@ -58,9 +57,3 @@ def backends(conninfo: str, *programs: str) -> list[int]:
     with suppress(PostgresError):
         return [int(pid or 0) for pid, name in ask(conninfo, _SESSIONS, limit_s=_LIST_LIMIT_S) if name in programs]
     return []
-
-
-def _parent(pid: int) -> int | None:
-    with suppress(OSError, IndexError):
-        return int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[1])
-    return None

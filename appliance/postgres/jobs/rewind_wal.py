@@ -14,7 +14,7 @@ from appliance.cluster.lsn import parse_lsn
 from appliance.frozen import frozen
 from appliance.postgres.jobs.diverged import History
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.files import read_text, sync_directory
+from appliance.postgres.util.files import read_text, sync_directory, sync_file
 from appliance.postgres.util.subprocesses import stream
 from appliance.postgres.wal.pages import opened
 from appliance.postgres.wal.segment_check import SegmentCheck
@@ -134,8 +134,7 @@ def fetch(restore_command: str, check: SegmentCheck, name: str) -> bool:
     try:
         stream(["/bin/sh", "-c", re.sub("%[fp%]", lambda place: values[place[0]], restore_command)])
         check.verify(partial, name)
-        with partial.open("rb") as file:
-            os.fsync(file.fileno())
+        sync_file(partial)
         partial.replace(wal_dir / name)
     except PostgresError as error:
         if error.exit_code == _NOT_ARCHIVED:

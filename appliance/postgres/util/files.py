@@ -138,6 +138,12 @@ def remove_durably(path: Path) -> bool:
     return True
 
 
+def sync_file(path: Path) -> None:
+    """Sync a file that another program or an earlier step has written."""
+    with path.open("rb") as file:
+        os.fsync(file.fileno())
+
+
 def sync_directory(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:

@@ -5,11 +5,11 @@ promotion renames the last file of the previous timeline to `.partial`. After tw
 standby that missed both would not get that segment.
 """
 
-import os
 import shutil
 from itertools import pairwise
 from pathlib import Path
 
+from appliance.postgres.util.files import sync_file
 from appliance.postgres.wal.archive_status import ArchiveStatus
 from appliance.postgres.wal.segments import segment_name
 from appliance.postgres.wal.timeline_history import read_history
@@ -25,7 +25,6 @@ def keep_fork_segments(wal_dir: Path, timeline: int, segment_bytes: int) -> None
         if (wal_dir / name).exists() or not partial.exists():
             continue
         shutil.copy(partial, temporary)
-        with temporary.open("rb") as copy:
-            os.fsync(copy.fileno())
+        sync_file(temporary)
         ArchiveStatus(wal_dir).give_up(name)
         temporary.rename(wal_dir / name)
