@@ -217,11 +217,11 @@ def blocks_without_standby(state: ClusterState, policy: Policy) -> bool:
     if policy.synchronous_mode_strict is not None or not is_strict(state, policy):
         return is_strict(state, policy)
     earlier = state.appointment.before if state.appointment is not None else ()
-    has_waited = not earlier or any(_waits(listed) for grounds in earlier for listed in grounds.sync)
-    return has_waited and _waits(state.sync_now)
+    has_waited = not earlier or any(makes_wait(listed) for grounds in earlier for listed in grounds.sync)
+    return has_waited and makes_wait(state.sync_now)
 
 
-def _waits(listed: SyncVersion) -> bool:
+def makes_wait(listed: SyncVersion) -> bool:
     return listed.wanted.k > 0 or listed.wanted.blocked
 
 

@@ -173,6 +173,14 @@ class NodeSnapshot:
     progress: ProgressClock = field(default_factory=ProgressClock)
 
 
+def is_primary(snapshot: NodeSnapshot) -> bool:
+    """Return whether this node is the elected primary, and its PostgreSQL has been promoted."""
+    held = snapshot.state.appointment
+    instance = snapshot.seen.instance
+    is_elected = snapshot.state.primary == snapshot.node and held is not None and held.opened
+    return is_elected and instance is not None and not instance.in_recovery
+
+
 @frozen
 class OperatorRequest:
     """An operator request, as forwarded to the Raft leader."""

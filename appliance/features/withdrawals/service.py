@@ -19,7 +19,7 @@ from appliance.node.runtime.clock import boottime_s, wall_time
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, write_atomically
-from appliance.status.snapshot import NodeSnapshot
+from appliance.status.snapshot import NodeSnapshot, is_primary
 from appliance.words import escaped
 
 FILE = "roles.json"
@@ -63,7 +63,7 @@ class WithdrawalService(Service):
         if not (snapshot.policy.backup.enabled or state.upgrade or state.access.unchecked_epoch):
             return
         newer = self._newer_members(snapshot)
-        if _is_primary(snapshot):
+        if is_primary(snapshot):
             key = (state.epoch, state.access.unchecked_epoch, snapshot.report.passwords_at, self._last_read)
             yield Job("record", partial(self._on_primary, snapshot), 120.0, key)
         elif newer:
@@ -97,7 +97,7 @@ class WithdrawalService(Service):
         snapshot, record = self.runtime.snapshot, self._record
         if snapshot is None or record is None or record.cluster_id != snapshot.raft.cluster_id:
             return Prediction()
-        if _is_primary(snapshot) and not snapshot.state.access.unchecked_epoch:
+        if is_primary(snapshot) and not snapshot.state.access.unchecked_epoch:
             section = self.node.config.postgresql
             with closing(Monitor(section.socket_dir, section.port)) as monitor:
                 record = self._next_record(snapshot, record, _current(snapshot, monitor))
@@ -220,7 +220,7 @@ class WithdrawalService(Service):
             record = self._record_of(member)
             if record is None or record.cluster_id != snapshot.raft.cluster_id:
                 continue
-            if _is_primary(snapshot) and _is_from_the_future(record, snapshot.state):
+            if is_primary(snapshot) and _is_from_the_future(record, snapshot.state):
                 continue
             if self._record is None or _rank(record) > _rank(self._record):
                 self._store(record)
@@ -252,13 +252,6 @@ class WithdrawalService(Service):
 
 def _rank(record: Record) -> tuple[tuple[int, ...], bool]:
     return record.version, bool(record.roles.origins)
-
-
-def _is_primary(snapshot: NodeSnapshot) -> bool:
-    held = snapshot.state.appointment
-    instance = snapshot.seen.instance
-    is_elected = snapshot.state.primary == snapshot.node and held is not None and held.opened
-    return is_elected and instance is not None and not instance.in_recovery
 
 
 def _is_from_the_future(record: Record, state: ClusterState) -> bool:

@@ -57,7 +57,7 @@ def settle_sync(state: ClusterState, seen: Observation, policy: Policy) -> Decis
     done = Decision(f"{name} is in effect", (Propose(FinaliseSync(held.epoch, newest.version)),))
     if not held.before and _same_members(state):
         return done
-    if _makes_wait(newest) and (probing := await_checkpointer(state, seen)):
+    if synchronous.makes_wait(newest) and (probing := await_checkpointer(state, seen)):
         return probing
     return _follow_walsenders(state, instance, progress, name) or _follow_wal(newest, instance, progress, name) or done
 
@@ -68,7 +68,7 @@ def await_checkpointer(state: ClusterState, seen: Observation) -> Decision | Non
     The checkpointer makes that change, but not during a requested checkpoint. So one that can wait comes after this.
     """
     newest = state.sync_now
-    name, waits = f"synchronous set version {newest.version}", _makes_wait(newest)
+    name, waits = f"synchronous set version {newest.version}", synchronous.makes_wait(newest)
     if waits and not _began_empty(state):
         return None
     if seen.sync.version != newest.version:
@@ -76,10 +76,6 @@ def await_checkpointer(state: ClusterState, seen: Observation) -> Decision | Non
     if seen.sync.waits is waits:
         return None
     return Decision(f"{name}: checking that PostgreSQL's checkpointer has applied it to commits", (ProbeCommit(),))
-
-
-def _makes_wait(listed: SyncVersion) -> bool:
-    return listed.wanted.k > 0 or listed.wanted.blocked
 
 
 def _same_members(state: ClusterState) -> bool:
@@ -136,4 +132,4 @@ def _follow_wal(newest: SyncVersion, instance: InstanceSeen, progress: SyncProgr
 
 def _began_empty(state: ClusterState) -> bool:
     """Detect a change from an empty set: commits do not wait until the checkpointer has loaded the new one (T7)."""
-    return not all(map(_makes_wait, state.sync[:-1]))
+    return not all(map(synchronous.makes_wait, state.sync[:-1]))

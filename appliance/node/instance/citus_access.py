@@ -5,7 +5,6 @@ import re
 import socket
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
-from functools import lru_cache
 from ipaddress import ip_address
 
 from appliance.cluster.addresses import split_address
@@ -17,10 +16,10 @@ from appliance.cluster.json_values import from_json
 from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
+from appliance.node.tls.certificates import readable_cas
 from appliance.postgres.client.conninfo import keywords
 from appliance.postgres.config.settings import CA_BUNDLE, CITUS_CONNINFO, HELD, SUPERUSER, Settings
 from appliance.postgres.util.files import write_if_changed
-from raft import certificates
 
 TRUST = "appliance.citus_trust"
 """The digest of the groups in the files that were written with it."""
@@ -80,7 +79,7 @@ class Access:
             parameters={**settings.parameters, **parameters, **({HELD: users} if gate else {})},
             peer_hba=(*closed, *logins, *gate),
             ident=(*_subjects(groups), *settings.ident),
-            peer_ca="".join(_readable(each.pem) for each in groups if each.group != policy.group),
+            peer_ca="".join(readable_cas(each.pem) for each in groups if each.group != policy.group),
         )
 
     def _networks(self, host: str) -> Iterator[str]:
@@ -103,12 +102,3 @@ def _subjects(groups: tuple[Trusted, ...]) -> Iterator[str]:
             attributes = (f"CN={member}", f"O={group.cluster}")
             pattern = "".join(f"(?=(?:.*,)?{re.escape(each)}(?:,|$))" for each in attributes)
             yield f'{_MAP} "/^{pattern}" all'
-
-
-@lru_cache(maxsize=128)
-def _readable(pem: str) -> str:
-    """Leave out a peer's unreadable CA, with which PostgreSQL would not start."""
-    try:
-        return certificates.certificates_to_pem(certificates.certificates_from_pem(pem.encode())).decode()
-    except certificates.CertificateError:
-        return ""

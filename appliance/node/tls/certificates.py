@@ -376,3 +376,11 @@ def _write(path: Path, content: bytes, mode: int) -> None:
         os.unlink(beside)
         raise
     sync_directory(path.parent)
+
+
+def readable_cas(pem: str) -> str:
+    """Leave out a peer's unreadable CA, with which PostgreSQL would not start and libpq would reject the file."""
+    try:
+        return certificates.certificates_to_pem(certificates.certificates_from_pem(pem.encode())).decode()
+    except CertificateError:
+        return ""

@@ -33,7 +33,6 @@ from appliance.postgres.config.ssl import file_version
 from appliance.postgres.util.binaries import Binaries, find_for
 from appliance.postgres.util.files import read_text, write_if_changed
 from appliance.status.snapshot import NodeSnapshot
-from raft import certificates
 from raft.certificates import CertificateError, words
 
 POLL_S = 1.0
@@ -156,7 +155,7 @@ class ServerCertificate:
         write_if_changed(self._files.ca, trusted)
         # Before the log is replayed the links are unknown, but their connections go on.
         if self.snapshot is not None or not self._files.linked_ca.exists():
-            write_if_changed(self._files.linked_ca, trusted + "".join(map(_readable, self._linked_cas())))
+            write_if_changed(self._files.linked_ca, trusted + "".join(map(files.readable_cas, self._linked_cas())))
         return cas, problem
 
     def _linked_cas(self) -> list[str]:
@@ -270,14 +269,6 @@ def _expiry_warning(pair: ServerPair | None) -> str:
     ):
         return ""
     return f"tls.server_cert expires on {words(pair.not_after)}"
-
-
-def _readable(pem: str) -> str:
-    """Leave out a peer's unreadable CA, with which libpq would reject the whole file."""
-    try:
-        return certificates.certificates_to_pem(certificates.certificates_from_pem(pem.encode())).decode()
-    except CertificateError:
-        return ""
 
 
 def _reason(error: Exception) -> str:

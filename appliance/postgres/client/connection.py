@@ -21,7 +21,11 @@ from appliance.postgres.util.waits import wait_until
 Row = list[str | None]
 Deadline = float | Stall
 """A time of the monotonic clock, or the end of progress."""
-_ALL_TAKEN = re.compile("too many clients already|connection slots are reserved")
+ALL_TAKEN = re.compile("too many clients already|connection slots are reserved")
+"""SQLSTATE 53300, which libpq does not expose for a failed connection. Only the English text is recognized.
+
+https://www.postgresql.org/docs/current/errcodes-appendix.html
+"""
 _PLACE = re.compile(r"\$([1-9])")
 _reused = ContextVar[dict[str, "SqlConnection"] | None]("reused", default=None)
 _WAL_HEADER_BYTES = 25
@@ -34,7 +38,7 @@ def lacks_connection(error: PostgresError) -> bool:
     translated = re.search(r"failed: \S+ ?:  ", text) and not re.search(
         "authentication|pg_hba|the database|exist", text
     )
-    return bool(_ALL_TAKEN.search(text) or translated)
+    return bool(ALL_TAKEN.search(text) or translated)
 
 
 @contextmanager

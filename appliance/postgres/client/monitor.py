@@ -3,7 +3,6 @@
 Not thread-safe. Every call has a timeout, so a hung server cannot block the caller.
 """
 
-import re
 import struct
 import time
 from collections.abc import Sequence
@@ -15,7 +14,7 @@ from psycopg import pq
 from appliance.cluster.lsn import format_lsn, parse_lsn
 from appliance.cluster.pg_syntax import quoted
 from appliance.postgres.client import commit_probe
-from appliance.postgres.client.connection import Row, SqlConnection
+from appliance.postgres.client.connection import ALL_TAKEN, Row, SqlConnection
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
 from appliance.postgres.client.session import open_session
 from appliance.postgres.client.slow_login import SlowLogin
@@ -61,11 +60,6 @@ _FEEDBACK = struct.Struct("!c16xII")
 """Hot standby feedback with only catalog_xmin and its epoch.
 
 https://www.postgresql.org/docs/current/protocol-replication.html
-"""
-_ALL_TAKEN = re.compile("too many clients already|connection slots are reserved")
-"""SQLSTATE 53300, which libpq does not expose for a failed connection. Only the English text is recognized.
-
-https://www.postgresql.org/docs/current/errcodes-appendix.html
 """
 _NOT_READY = "FATAL:  the database system is "
 """Starting up, shutting down or in recovery. A ping would only fork another backend to learn the same."""
@@ -348,7 +342,7 @@ class Monitor:
         try:
             return open_session(self._conninfo(options), until_s)
         except PostgresUnreachable as error:
-            if any(_ALL_TAKEN.search(line) for line in error.lines):
+            if any(ALL_TAKEN.search(line) for line in error.lines):
                 return open_session(self._conninfo(options, replication="database"), until_s, plain=True)
             if any(_NOT_READY in line for line in error.lines):
                 raise

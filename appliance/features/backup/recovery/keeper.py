@@ -14,7 +14,6 @@ from appliance.features.backup.recovery import opened
 from appliance.features.backup.recovery.outputs import new_output_dir
 from appliance.features.backup.recovery.staging import drop_staging
 from appliance.features.backup.rules.messages import AskOutput
-from appliance.features.backup.runtime.archive import is_primary
 from appliance.features.backup.runtime.context import Context
 from appliance.node.features.transfer import PIECE_LIMIT_S, read_piece, receive
 from appliance.node.runtime.clock import wall_time
@@ -25,7 +24,7 @@ from appliance.postgres.datadir.swap import new_copy
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.process_io import process_io
 from appliance.postgres.util.stall import Stall
-from appliance.status.snapshot import NodeSnapshot
+from appliance.status.snapshot import NodeSnapshot, is_primary
 from appliance.words import size
 
 LOW_SPACE = "the disk is nearly full"

@@ -37,7 +37,7 @@ from appliance.postgres.wal.archive_spool import end_prefetch, skip_push
 from appliance.postgres.wal.archive_status import ArchiveStatus, segment_start
 from appliance.postgres.wal.listing import WalFiles
 from appliance.postgres.wal.segments import oldest_lsn
-from appliance.status.snapshot import NodeSnapshot
+from appliance.status.snapshot import NodeSnapshot, is_primary
 
 LIST_EVERY_S = 60.0
 IDLE_LIST_EVERY_S = 300.0
@@ -65,12 +65,6 @@ def awaits_inherited(shown: NodeSnapshot, segment_bytes: int) -> bool:
     """Return whether a new primary has yet to archive whole segments of its predecessor, which follow its own."""
     archived, held = shown.seen.archived, shown.state.appointment
     return archived is not None and held is not None and archived.lsn + segment_bytes <= held.start.lsn
-
-
-def is_primary(shown: NodeSnapshot) -> bool:
-    instance, held = shown.seen.instance, shown.state.appointment
-    promoted = instance is not None and not instance.in_recovery and held is not None and held.opened
-    return promoted and shown.state.primary == shown.node
 
 
 def _switch(monitor: Monitor) -> tuple[str, int]:

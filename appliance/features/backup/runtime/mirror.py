@@ -13,7 +13,7 @@ from appliance.cluster.backup.values import Catalog
 from appliance.features.backup.host import prepare
 from appliance.features.backup.jobs.specs import Listing
 from appliance.features.backup.repository import Repository
-from appliance.features.backup.runtime.archive import IDLE_LIST_EVERY_S, PUSHES_PER_ROUND, ArchiveWatch, is_primary
+from appliance.features.backup.runtime.archive import IDLE_LIST_EVERY_S, PUSHES_PER_ROUND, ArchiveWatch
 from appliance.features.backup.runtime.context import Context, listing_of
 from appliance.features.backup.windows import History
 from appliance.frozen import frozen, replace
@@ -24,7 +24,7 @@ from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.parallel import in_order
 from appliance.postgres.wal.archive_status import segment_start
 from appliance.postgres.wal.timeline_history import history_path, real_histories
-from appliance.status.snapshot import NodeSnapshot
+from appliance.status.snapshot import NodeSnapshot, is_primary
 
 _LATE_S = 300.0
 _RETRY_S = 60.0

@@ -25,7 +25,7 @@ from appliance.features.backup.rules.messages import (
     ResolveTarget,
     ServeBackup,
 )
-from appliance.features.backup.runtime.archive import ArchiveWatch, BacklogError, drop_wal, is_primary
+from appliance.features.backup.runtime.archive import ArchiveWatch, BacklogError, drop_wal
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
 from appliance.features.backup.runtime.mirror import Mirror
 from appliance.features.backup.runtime.server import BackupServer
@@ -39,7 +39,7 @@ from appliance.ha.model.reports import Report
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
 from appliance.postgres.client.database import Database
 from appliance.postgres.util.errors import PostgresError
-from appliance.status.snapshot import NodeSnapshot
+from appliance.status.snapshot import NodeSnapshot, is_primary
 
 _TASKS_LIMIT_S = 600.0
 _CATALOG_LIMIT_S = 6 * 3600.0

@@ -23,7 +23,6 @@ from appliance.features.backup.jobs import specs
 from appliance.features.backup.jobs.space import available_bytes
 from appliance.features.backup.recovery import keeper
 from appliance.features.backup.rules.messages import ServeBackup
-from appliance.features.backup.runtime.archive import is_primary
 from appliance.features.backup.runtime.context import Context, listing_of
 from appliance.features.backup.second import of_repository
 from appliance.frozen import replace
@@ -39,7 +38,7 @@ from appliance.postgres.datadir.swap import is_offered, new_copy
 from appliance.postgres.jobs.runner import Job
 from appliance.postgres.util import disk_space
 from appliance.postgres.util.errors import PostgresError
-from appliance.status.snapshot import NodeSnapshot
+from appliance.status.snapshot import NodeSnapshot, is_primary
 
 _JOB = "task"
 _SERVER_LIMIT_S = 8.0
