@@ -1,5 +1,6 @@
-"""Run a call that may hang, such as a request to a node, in a thread that does not keep the process from exiting."""
+"""Wait for work that goes on elsewhere: in a thread that does not keep the process from exiting, or in a process."""
 
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
 from threading import Thread
@@ -29,3 +30,13 @@ def watched(request: Callable[[], T], check: Callable[[], object], every_s: floa
     while wait([result], every_s).not_done:
         check()
     return result.result()
+
+
+def poll_until(is_done: Callable[[], object], limit_s: float, every_s: float) -> bool:
+    """Call `is_done` at least once, until it returns a true value. Return False if it has not after `limit_s`."""
+    until_s = time.monotonic() + limit_s
+    while not is_done():
+        if time.monotonic() > until_s:
+            return False
+        time.sleep(every_s)
+    return True

@@ -1,8 +1,8 @@
 """Cancel a statement or terminate a session, and verify that it has ended."""
 
-import time
 from contextlib import closing
 
+from appliance.background import poll_until
 from appliance.features.activity import sql
 from appliance.features.activity.messages import Signal, Signalled
 from appliance.features.activity.rules import words
@@ -101,10 +101,8 @@ def _send(
     sent = monitor.execute(_SEND, conditions, limit_s=sql.LIMIT_S)
     if not sent or sent[0][1] != "t":
         return Signalled("session.changed", f"{subject} has moved on by itself, and was not signalled", process)
-    until_s = time.monotonic() + END_LIMIT_S
-    while monitor.execute(_REMAINS, [*same, sent[0][0], str(asked.terminate)], limit_s=sql.LIMIT_S):
-        if time.monotonic() > until_s:
-            return Signalled("outcome.unknown", f"{subject} was signalled, but has not reacted yet", process)
-        time.sleep(_POLL_S)
+    unchanged = [*same, sent[0][0], str(asked.terminate)]
+    if not poll_until(lambda: not monitor.execute(_REMAINS, unchanged, limit_s=sql.LIMIT_S), END_LIMIT_S, _POLL_S):
+        return Signalled("outcome.unknown", f"{subject} was signalled, but has not reacted yet", process)
     done = f"terminated {subject}" if asked.terminate else f"sent a cancel to {subject}, and its statement has ended"
     return Signalled("", done, process)

@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+from appliance.background import poll_until
 from appliance.cluster.pg_syntax import quoted
 from appliance.node.routing.console import Console, Row, Target
 from appliance.node.routing.pgbouncer_version import parse_version
@@ -88,10 +89,7 @@ class Control(Console):
         self.await_logins()
 
     def await_pools(self, reached: Callable[[Row], bool], limit_s: float) -> bool:
-        until_s = time.monotonic() + limit_s
-        while not (done := all(map(reached, self.pools()))) and time.monotonic() < until_s:
-            time.sleep(POLL_S)
-        return done
+        return poll_until(lambda: all(map(reached, self.pools())), limit_s, POLL_S)
 
     def close_servers(self, is_lost: Callable[[Row], bool]) -> None:
         """End the transactions that wait for a lost server. Other clients stay connected, if the system allows it.

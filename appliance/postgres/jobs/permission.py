@@ -1,8 +1,8 @@
 """A job asks the node process again before it gives up a data directory, because its trial can take hours (R12a)."""
 
-import time
 from pathlib import Path
 
+from appliance.background import poll_until
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.files import read_text, write_unsynced
@@ -20,11 +20,8 @@ def await_permission(progress: Progress) -> None:
     progress.phase("checking the other copies again")
     (directory / _ANSWER_FILE).unlink(missing_ok=True)
     write_unsynced(directory / _QUESTION_FILE, "")
-    until_s = time.monotonic() + _ANSWER_LIMIT_S
-    while is_asking(directory):
-        if time.monotonic() > until_s:
-            raise PostgresError("the old directory is kept, because the node process has not checked the other copies")
-        time.sleep(0.05)
+    if not poll_until(lambda: not is_asking(directory), _ANSWER_LIMIT_S, 0.05):
+        raise PostgresError("the old directory is kept, because the node process has not checked the other copies")
     found = read_text(directory / _ANSWER_FILE)
     if found != _GRANTED:
         raise PostgresError(f"the old directory is kept, because {found or 'the answer of the node process is lost'}")

@@ -16,6 +16,7 @@ from threading import Thread
 from typing import Self
 
 import appliance
+from appliance.background import poll_until
 from appliance.cluster.causes import Failure
 from appliance.frozen import frozen, replace
 from appliance.postgres.jobs import permission
@@ -152,9 +153,7 @@ class Job:
         """Kill all of the job's processes and wait for them. Give up after a timeout if one hangs in the kernel."""
         if self._process.poll() is None:
             self.kill_leftovers(self._directory)
-            until_s = time.monotonic() + _KILL_LIMIT_S
-            while self._process.poll() is None and time.monotonic() < until_s:
-                time.sleep(0.002)
+            poll_until(lambda: self._process.poll() is not None, _KILL_LIMIT_S, 0.002)
         self.forget()
         self._release()
 

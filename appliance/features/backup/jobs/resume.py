@@ -6,13 +6,13 @@ import os
 import re
 import signal
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from itertools import accumulate
 from pathlib import Path
 from typing import Literal
 
+from appliance.background import poll_until
 from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.json_values import from_json, to_json
 from appliance.features.backup.jobs.archive_index import parallel_map
@@ -107,11 +107,9 @@ def end_server(binaries: Binaries, copy: Path) -> None:
                 return True
         return False
 
-    place, until_s = copy.resolve(), time.monotonic() + _EXIT_LIMIT_S
-    while sum(map(kill, Path("/proc").glob("[0-9]*"))):
-        if time.monotonic() > until_s:
-            raise PostgresError(f"the PostgreSQL of an earlier attempt does not exit from {copy}; check its disk")
-        time.sleep(0.02)
+    place = copy.resolve()
+    if not poll_until(lambda: sum(map(kill, Path("/proc").glob("[0-9]*"))) == 0, _EXIT_LIMIT_S, 0.02):
+        raise PostgresError(f"the PostgreSQL of an earlier attempt does not exit from {copy}; check its disk")
 
 
 class Journal:

@@ -8,10 +8,10 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 
+from appliance.background import poll_until
 from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.json_values import from_json, to_json
 from appliance.features.backup.jobs.install import remove_copy
@@ -79,13 +79,10 @@ def stop(site: Site, mode: signal.Signals = signal.SIGINT, limit_s: float = 600.
     (site.open_work_dir / _RECORD_FILE).unlink(missing_ok=True)
     if (pid := _postmaster(site)) is None:
         return
-    until_s = time.monotonic() + limit_s
     with suppress(ProcessLookupError):
         os.kill(pid, mode)
-    while _postmaster(site):
-        if time.monotonic() > until_s:
-            raise PostgresError(f"the server of the open copy has not stopped within {limit_s:g} s")
-        time.sleep(0.02)
+    if not poll_until(lambda: not _postmaster(site), limit_s, 0.02):
+        raise PostgresError(f"the server of the open copy has not stopped within {limit_s:g} s")
 
 
 def remove(site: Site) -> None:

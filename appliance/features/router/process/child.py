@@ -8,6 +8,7 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
+from appliance.background import poll_until
 from appliance.cluster.addresses import join_address
 from appliance.features.router.process.config import INI
 from appliance.features.router.process.local_settings import LOCAL
@@ -58,9 +59,7 @@ def kill(file: Path) -> None:
     """PgBouncer has nothing to save."""
     if pid := pid_at(file):
         os.kill(pid, signal.SIGKILL)
-        until_s = time.monotonic() + RELOAD_LIMIT_S
-        while pid_at(file) and time.monotonic() < until_s:
-            time.sleep(0.01)
+        poll_until(lambda: not pid_at(file), RELOAD_LIMIT_S, 0.01)
         with suppress(ChildProcessError):
             os.waitpid(pid, 0)
     file.unlink(missing_ok=True)
