@@ -3,6 +3,7 @@
 import re
 from hashlib import sha256
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -17,7 +18,17 @@ RECORDED = {file.stem for file in stable_names.RECORDS.iterdir()}
 FROZEN = [line.split() for line in (Path(__file__).parent / "frozen.sha256").read_text().splitlines()]
 NEVER_A_CODE = {"code postgresql.parameters_tuned", "code appliance.session_module", "code listen.ini"}
 """The scan took these names of settings and files for reason codes."""
-REMOVED = {"code sessions.unsafe_use", "field RoutersSeen.protected"}
+REMOVED = {
+    "code link.format",
+    "code restore.absent",
+    "code sessions.unsafe_use",
+    "code zone.format",
+    "field RoutersSeen.protected",
+    "metric appliance_loop_idle_total",
+    "option appliance activity terminate --role",
+    "option appliance router invite --role",
+    "option appliance tokens create --right",
+}
 """Each of these has an upgrade step in the changelog."""
 
 
@@ -32,9 +43,10 @@ def test_the_changelog_names_what_was_removed():
     assert [name for name in REMOVED if f"`{name.split()[-1]}`" not in changelog] == []
 
 
-def test_a_removed_command_is_noticed(monkeypatch):
-    monkeypatch.delitem(ENTRIES, "tokens")
-    missing = stable_names.recorded(PREVIOUS.version) - stable_names.current()
+def test_a_removed_command_is_noticed():
+    with patch.dict(ENTRIES):  # unlike monkeypatch, this restores the order, which the CLI reference follows
+        del ENTRIES["tokens"]
+        missing = stable_names.recorded(PREVIOUS.version) - stable_names.current()
     assert {"command appliance tokens create", "option appliance tokens create --scope"} <= missing
 
 

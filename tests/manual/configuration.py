@@ -96,6 +96,8 @@ CLUSTER_TYPES = {
     standby._slot: "name",
 }
 DEFAULTS = {"standby_cluster.port": 5432, "citus.group": None, "citus.database": None}
+OLD_VALUES = {("pooled_sessions", "report")}
+"""Accepted only because stored configurations have them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,7 +168,8 @@ def cluster_keys() -> list[Key]:
         section = key.rpartition(".")[0]
         field, reader = setting.field, setting.read
         allowed = inspect.getclosurevars(reader).nonlocals.get("allowed")
-        kind = _choices(allowed) if allowed else CLUSTER_TYPES[reader]
+        documented = [choice for choice in allowed or () if (key, choice) not in OLD_VALUES]
+        kind = _choices(documented) if documented else CLUSTER_TYPES[reader]
         value = DEFAULTS.get(key) if key in DEFAULTS or section == standby.SECTION else attrgetter(field)(policy)
         keys.append(Key(key, kind, _default(value, kind)))
     return keys

@@ -4,6 +4,7 @@ from pathlib import Path
 
 from appliance.cluster.apply import apply
 from appliance.cluster.joint.commands import BeginJoint
+from appliance.cluster.state import FORMAT
 from appliance.frozen import replace
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.model.link_messages import JOINT
@@ -38,9 +39,9 @@ REQUESTS = {
 }
 _INTRODUCTION = """# Features by topology
 
-This table shows where each command is accepted, once all clusters use state format 4. It is generated from the
-checks of the requests. *All clusters* means that the command also covers the linked ones. A refusal has its
-[reason code](refusals.md), and its message names the way out.
+This table shows where each command is accepted. It is generated from the checks of the requests. *All clusters* means
+that the command also covers the linked ones. A refusal has its [reason code](refusals.md), and its message names the
+way out.
 
 [Logical slots](../explanation/logical-slots.md) continue in a linked site. Each Citus group keeps its own, and a
 standby cluster without a link keeps none.
@@ -49,13 +50,12 @@ standby cluster without a link keeps none.
 
 def outcome(request, topology):
     """Return the failed check or None, and whether the request covers other clusters."""
-    present = topology()
+    present = replace(topology(), format=FORMAT)
     if present.standby is None or present.site is not None:  # a standby cluster has neither backups nor slots
         document = {**present.config.document, "backup": {"enabled": True}}
         present = replace(
             enabled(present),
             config=replace(present.config, document=document),
-            format=4,
             logical_slots=(CASES["drop slot"][1] if request.kind == "drop_slot" else present).logical_slots,
         )
     context, spec = healthy(present), spec_of(request.kind)
