@@ -71,9 +71,9 @@ SITE_CHANGES = [
     "site promote --allow-data-loss",
     "site resume --stopped west",
 ]
-SINCE_FORMAT_2 = BACKUP_CHANGES + SLOT_CHANGES + UPGRADES + ZONE_CHANGES + STANDBY_CHANGES + SITE_CHANGES
-SINCE_FORMAT_2 += ["citus add shard1", "citus rebalance", "citus remove shard1"]
-SINCE_FORMAT_3 = [
+CHANGES += BACKUP_CHANGES + SLOT_CHANGES + UPGRADES + ZONE_CHANGES + STANDBY_CHANGES + SITE_CHANGES
+CHANGES += ["citus add shard1", "citus rebalance", "citus remove shard1"]
+CHANGES += [
     "router revoke web",
     "backup expire",
     "backup verify",
@@ -88,7 +88,6 @@ SINCE_FORMAT_3 = [
     "citus acknowledge-restore",
     "config tune",
 ]
-CHANGES += SINCE_FORMAT_2 + SINCE_FORMAT_3
 ON_THE_HOST = {"passwords rotate", "adopt release", "adopt undo", "adopt finish"}
 """They need a host's files and PostgreSQL: see tests/nodes/test_passwords.py and tests/nodes/adopt/."""
 OFFLINE = {"raft recover"}
@@ -158,10 +157,6 @@ def test_no_command_that_asks_first_is_left_out():
 
 @pytest.mark.parametrize("line", CHANGES)
 def test_every_change_ends_with_the_code_of_its_outcome(run, node, line):
-    if line in SINCE_FORMAT_2:
-        node.value = replace(node.value, state=node.value.state)
-    if line in SINCE_FORMAT_3:
-        node.value = replace(node.value, state=node.value.state)
     if line == "promote-cluster":
         node.value = replace(node.value, state=standbys.following())
     unknown = "leadership transfer is unknown" if line == "raft transfer-leader" else "outcome unknown"

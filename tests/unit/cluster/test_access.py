@@ -73,8 +73,8 @@ def test_a_revoked_token_is_only_named(number, is_named):
 
 @pytest.mark.gate("R33")
 def test_a_restore_waits_for_the_check_of_its_own_roles():
-    assert backups.restored().access.unchecked_epoch == 0
-    staged = replace(backups.stopped(), format=5)
+    staged = backups.stopped()
+    assert after(replace(staged, format=4), backups.Restored("r1", "")).access.unchecked_epoch == 0
     restored = after(staged, backups.Restored("r1", ""))
     epoch = restored.access.unchecked_epoch
     assert epoch == restored.epoch

@@ -37,7 +37,7 @@ def test_the_stanza_is_named_once_and_earlier_due_times_are_skipped():
         assert refusal(named, task) == "backup.due"
 
 
-@pytest.mark.parametrize("present", [state(), ClusterState(format=2)], ids=["format 1", "not bootstrapped"])
+@pytest.mark.parametrize("present", [state(format=1), ClusterState(format=2)], ids=["format 1", "not bootstrapped"])
 def test_backups_need_format_2_and_a_cluster(present):
     assert refusal(present, NameStanza(STANZA, NOW_S)) == "backup.format"
 

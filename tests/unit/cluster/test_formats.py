@@ -71,7 +71,7 @@ def test_a_command_of_the_first_format_cannot_start_a_later_kind_of_operation(ki
 
 @pytest.mark.parametrize("section", [{}, {"enabled": False}, {"enabled": True}], ids=str)
 def test_the_first_format_has_no_backup_settings(section):
-    assert refusal(state(), SetConfig(1, {"backup": section})) == "config.invalid"
+    assert refusal(state(format=1), SetConfig(1, {"backup": section})) == "config.invalid"
     new = ClusterState(members=state().members)
     assert refusal(new, BeginBootstrap("shop", "pg1", {"backup": section})) == "config.invalid"
 
@@ -82,7 +82,7 @@ def test_the_first_format_has_no_backup_settings(section):
     ids=lambda command: type(command).__name__,
 )
 def test_a_backup_command_does_not_enter_a_log_of_the_first_format(command):
-    assert ClusterMachine().objection(state(), encode_command(command)).startswith("format.ahead")
+    assert ClusterMachine().objection(state(format=1), encode_command(command)).startswith("format.ahead")
 
 
 def test_what_came_later_is_a_command_that_there_is_and_of_a_format_that_there_is():

@@ -97,7 +97,7 @@ def test_a_command_survives_the_log_and_needs_format_2(command):
 
     assert decode_command(entry) == command
     assert not ClusterMachine().objection(EMPTY, entry)
-    assert ClusterMachine().objection(state(), entry).startswith("format.ahead")
+    assert ClusterMachine().objection(state(format=1), entry).startswith("format.ahead")
 
 
 def test_kept_and_reset_slots_survive_a_snapshot():
@@ -108,7 +108,7 @@ def test_kept_and_reset_slots_survive_a_snapshot():
 
 def test_the_section_needs_format_2():
     change = SetConfig(1, {"logical_slots": {"adopt": False}})
-    assert refusal(state(), change) == "config.invalid"
+    assert refusal(state(format=1), change) == "config.invalid"
     assert after(EMPTY, change).config.document == change.document
 
 

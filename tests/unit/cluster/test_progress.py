@@ -60,4 +60,4 @@ def test_a_winning_vote_on_a_page_boundary_is_not_logged():
 
 
 def test_an_appointment_logs_nothing_in_format_1():
-    assert progress.at_appointment(state(), vote("pg2", END)) == {}
+    assert progress.at_appointment(state(format=1), vote("pg2", END)) == {}

@@ -87,7 +87,7 @@ def test_r8_a_change_on_top_of_an_unfinished_one_keeps_all_that_may_still_count(
         (synchronous(), change(ASYNCHRONOUS), "sync.on"),
         (state(), change(BOTH, version=1), "sync.off"),
         (synchronous(config=Config(1, {"synchronous_mode_strict": True})), change(SyncSet()), "sync.strict"),
-        (synchronous(), change(BLOCKED), "sync.strict"),
+        (synchronous(config=Config(1, {"synchronous_mode_strict": False})), change(BLOCKED), "sync.strict"),
         (synchronous(), change(replace(ONE, blocked=True)), "sync.blocked"),
         (synchronous(), FinaliseSync(3, 1), "epoch.moved"),
         (done(synchronous(sync(1, "pg2")), change(BOTH)), FinaliseSync(4, 1), "sync.version"),

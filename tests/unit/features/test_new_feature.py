@@ -11,8 +11,10 @@ from textwrap import dedent
 
 import pytest
 
+from appliance.cluster.records import Config
 from tests.harness.sweeper import REPOSITORY
-from tests.unit.api.building import published
+from tests.unit.api.building import published, raft, state
+from tests.unit.cluster.building import AT
 
 FOLDER = {
     "__init__": "",
@@ -108,7 +110,9 @@ def seen(tmp_path_factory):
     registry = features / "registry.py"
     registry.write_text(registry.read_text().replace("NAMES = (\n", 'NAMES = (\n    "pulse",\n'))
     environment = {**os.environ, "PYTHONPATH": f"{root}:{REPOSITORY}"}
-    command, snapshot = [sys.executable, "-c", NODE], pickle.dumps(published())
+    # The Raft leader also records the findings of all features, and a due verification starts its own feature.
+    plain = published(raft=raft("follower"), state=state(config=Config(1, {}, AT)))
+    command, snapshot = [sys.executable, "-c", NODE], pickle.dumps(plain)
     return json.loads(subprocess.check_output(command, input=snapshot, cwd=root, env=environment, timeout=100))
 
 

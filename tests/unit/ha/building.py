@@ -46,6 +46,9 @@ from tests.unit.cluster.building import (
 
 POLICY = Policy(synchronous_mode="off", fencing="lease")
 WAITING = Policy()
+GOES_ON_ALONE = Policy(synchronous_mode_strict=False)
+LATEST_CONFIG = 1000
+"""A version that no test's configuration is ahead of."""
 """Commits wait for a standby: the default."""
 SYSTEM = "7423474350493388827"
 STORAGES = (
@@ -169,6 +172,7 @@ def report(node, *, primary=None, lsn=LSN, streaming=None, **changes):
         streaming=(not is_primary) if streaming is None else streaming,
         status="running",
         doing="",
+        config_version=LATEST_CONFIG,
     )
     return replace(base, **changes)
 

@@ -45,7 +45,6 @@ def test_an_unfit_winner_rejects_clients_only_while_a_fitter_member_may_take_ove
     assert holds_gate(present, reports(UNFIT, UNFIT), POLICY, subjects, 1.0)
     assert not holds_gate(present, reports(UNFIT, UNFIT), POLICY, subjects, GATE_LIMIT_S + 1)
     assert not holds_gate(present, reports(UNFIT, UNFIT, UNFIT), POLICY, subjects, 1.0)
-    assert not holds_gate(state(format=2), reports(UNFIT), POLICY, subjects, 1.0)
 
 
 def test_the_role_moves_only_for_a_lasting_fault_to_a_checked_member_and_is_tried_three_times():
@@ -55,8 +54,8 @@ def test_the_role_moves_only_for_a_lasting_fault_to_a_checked_member_and_is_trie
     assert leave_unfit_primary(situation(state(pause=Rest("", "", "")), reports(lasting))) is None
     for _ in range(3):
         (command,) = leave_unfit_primary(situation(present, reports(lasting, UNFIT))).commands
-        assert command.target == "pg3"
         present = apply(present, command).state
+        assert present.operations[-1].target == "pg3"
         present = replace(present, operations=tuple(replace(o, phase=Phase.FAILED) for o in present.operations))
     assert leave_unfit_primary(situation(present, reports(lasting))) is None
 

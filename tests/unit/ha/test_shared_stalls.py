@@ -6,7 +6,7 @@ from appliance.ha.election.sync_selection import wanted_now
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
 from appliance.ha.model.storage import hung_after_s, successors
 from tests.unit.cluster.building import synchronous
-from tests.unit.ha.building import WAITING, heard, report, situation, streaming
+from tests.unit.ha.building import GOES_ON_ALONE, WAITING, heard, report, situation, streaming
 
 
 def stalled(seconds):
@@ -15,7 +15,9 @@ def stalled(seconds):
 
 
 def members(reports, **leader):
-    return wanted_now(synchronous(), WAITING, streaming("pg2", "pg3") | reports, situation(**leader).leader).members
+    return wanted_now(
+        synchronous(), GOES_ON_ALONE, streaming("pg2", "pg3") | reports, situation(**leader).leader
+    ).members
 
 
 @pytest.mark.parametrize("stalls_s", [(2.4, 1.6), (7.9, 7.0), (7.9, 0.0)])

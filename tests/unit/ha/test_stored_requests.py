@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 
 from appliance.cluster.apply import apply
-from appliance.cluster.backup.values import Selection, Target
+from appliance.cluster.backup.values import Selection
 from appliance.cluster.codec import decode_state, encode_state
 from appliance.cluster.commands import SetPause
 from appliance.cluster.joint.roles import leading_link
@@ -16,7 +16,7 @@ from appliance.cluster.records import Phase, Right
 from appliance.features.backup.rules.recovery import ExtractRequest
 from appliance.features.link.joint import Joints
 from appliance.features.upgrade.rules.admission import UpgradeRequest
-from appliance.ha.admission.idempotency import OPERATIONS, digest_of, may_have_started, with_request
+from appliance.ha.admission.idempotency import OPERATIONS, digest_of, with_request
 from appliance.ha.admission.joint import Share
 from appliance.ha.leader.operations import KINDS, spec_of
 from appliance.ha.leader.rolling import begin_scheduled
@@ -36,8 +36,8 @@ STARTING["restore"] = replace(CASES["restore"][0], target=PLAN.target), PLAIN
 READY = heard(*(having(name, copy()) for name in ("pg1", "pg2", "pg3")))
 
 
-def accepted(request, present, number=4, reports=None):
-    context = healthy(present := replace(present, format=number))
+def accepted(request, present, reports=None):
+    context = healthy(present)
     command = spec_of(request.kind).to_command(request, replace(context, reports=reports or context.reports))
     return after(present, with_request(command, context.id, request))
 
@@ -51,16 +51,6 @@ def test_every_request_has_its_effect_and_survives_a_snapshot(name):
     loaded = decode_state(encode_state(stored))
     assert [each.kind for each in loaded.receipts] == [request.kind]
     assert name not in STARTING or request_of(loaded.operations[-1], type(request)) == request
-
-
-@pytest.mark.parametrize("name", STARTING)
-def test_format_3_tells_the_requests_apart_by_what_it_records(name):
-    request, started = STARTING[name][0], accepted(*STARTING[name], 3)
-    others = [each for each, _ in STARTING.values()]
-    others += [replace(STARTING["restore"][0], target=Target("name", name="other")), ExtractRequest(Selection("other"))]
-    same = [each for each in others if may_have_started(each, started.operations[-1], started)]
-    unrecorded = {"standby leader": "switchover to any", "rollback": "early rollback", "early rollback": "rollback"}
-    assert (started.receipts, set(same)) == ((), {request, STARTING[unrecorded.get(name, name)][0]})
 
 
 def test_secrets_are_compared_but_not_stored():
@@ -84,7 +74,7 @@ def test_arguments_and_receipts_are_bounded():
 
 
 def test_the_requests_that_need_the_admin_scope():
-    admin = {r.kind for r, _ in CASES.values() if spec_of(r.kind).unmet(r, Right.OPERATE, 4)}
+    admin = {r.kind for r, _ in CASES.values() if spec_of(r.kind).unmet(r, Right.OPERATE)}
     assert set(KINDS) - admin == {
         *("bootstrap", "switchover", "failover", "restart", "reload", "reinit", "cancel", "pause", "resume", "tag"),
         *("maintenance", "raft_transfer", "config", "backup", "drill", "backup_check", "backup_verify", "pin"),
@@ -100,12 +90,12 @@ def test_the_requests_that_need_the_admin_scope():
     ],
 )
 def test_the_last_check_of_a_switchover_accepts_only_what_the_operator_has(option, target, code):
-    def step(number, **options):
-        started = accepted(Switchover("pg2", **options), keeping(), number, READY)
+    def step(**options):
+        started = accepted(Switchover("pg2", **options), keeping(), READY)
         return advance_operation(situation(started, READY | heard(target), phase_s=CHECKPOINT_WAIT_S + 1)).commands[0]
 
-    assert (step(4).phase, step(4).detail.partition(":")[0]) == (Phase.FAILED, code)
-    assert step(4, **{option: True}).phase is step(3, **{option: True}).phase is Phase.STOPPING
+    assert (step().phase, step().detail.partition(":")[0]) == (Phase.FAILED, code)
+    assert step(**{option: True}).phase is Phase.STOPPING
 
 
 def test_a_switchover_without_a_target_cannot_elect_a_member_that_lacks_slots():

@@ -13,16 +13,17 @@ from appliance.status.current import CurrentStatus
 from appliance.status.following import following_findings
 from tests.unit.api.building import published, report, state
 from tests.unit.cluster.building import sync
+from tests.unit.ha.building import GOES_ON_ALONE, senders
 
 BOTH = (sync(1, "pg2", "pg3"),)
 WAITS = Durability(waits=True)
 
 
 def present(listed=BOTH, verified=WAITS, **standbys):
-    own = report("pg1", primary=True, durability=verified)
+    own = report("pg1", primary=True, durability=verified, senders=senders("pg2", "pg3"))
     reports = {name: ReportSeen(report(name, **standbys.get(name, {})), 0.3) for name in ("pg2", "pg3")}
     agreed = state(sync=listed, config=Config(1, {}))
-    return CurrentStatus(published(state=agreed, report=own, reports=reports), 0.0)
+    return CurrentStatus(published(state=agreed, report=own, reports=reports, policy=GOES_ON_ALONE), 0.0)
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from appliance.cluster.causes import CertificateFault
 from appliance.cluster.json_values import to_json
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.values import Bootstrap, Election, FailedBootstrap, LeaseStatus, NodeRole, SyncSet, SyncVersion
@@ -232,19 +233,15 @@ def test_the_remedy_fits_the_reason_of_a_refusal(why, remedy):
 
 
 @pytest.mark.parametrize(
-    ("problem", "remedy"),
+    ("fault", "remedy"),
     [
-        (
-            "the certificate in /c is valid from tomorrow on, and here it is today: set the clock",
-            "set the clock on pg3",
-        ),
-        ("cannot read /ca.crt: No such file or directory; put it there", "fix the file on pg3"),
-        ("tls.key: /k has mode 0644, which PostgreSQL refuses; make it 0600", "fix the file on pg3"),
-        ("the certificate in /c expired on Monday: renew it", "run `appliance certs renew` on pg3"),
+        (CertificateFault.CLOCK, "set the clock on pg3"),
+        (CertificateFault.FILE, "fix the file on pg3"),
+        (CertificateFault.CONTENT, "run `appliance certs renew` on pg3"),
     ],
 )
-def test_the_remedy_fits_what_is_wrong_with_a_certificate(problem, remedy):
-    view = look(with_report("pg3", certificate=CertificateSeen(LATER, problem, usable=False)))
+def test_the_remedy_fits_what_is_wrong_with_a_certificate(fault, remedy):
+    view = look(with_report("pg3", certificate=CertificateSeen(LATER, "a problem", usable=False, fault=fault)))
     (hint,) = [problem.hint for problem in view.problems if problem.code == "certificate.unusable"]
     assert hint.startswith(remedy)
 

@@ -5,11 +5,13 @@ import pytest
 from appliance.cluster.values import ASYNCHRONOUS, BLOCKED, NodeRole, SyncSet, SyncVersion
 from appliance.status.current import CurrentStatus
 from appliance.status.findings import findings
-from tests.unit.api.building import TAKEN_S, member, published, state
+from tests.unit.api.building import TAKEN_S, member, published, report, state
+from tests.unit.ha.building import senders
 
 
 def codes(wanted):
-    value = published(state=state(sync=(SyncVersion(1, 4, wanted),)))
+    own = report("pg1", primary=True, senders=senders(*wanted.members))
+    value = published(state=state(sync=(SyncVersion(1, 4, wanted),)), report=own)
     return [(found.code, found.severity, found.member) for found in findings(CurrentStatus.at(value, TAKEN_S))]
 
 

@@ -123,8 +123,3 @@ def test_top_shows_backups_and_a_restore_in_the_history():
     lines = top(to_json(shown(history=(*HISTORY, replace(HISTORY[1], change=Change.RESTORE, lost=lost)))))
     assert "11-23 05:00:00 ↺ restore pg3 → pg1, commits after the target given up" in lines
     assert "Last backup 2026-09-21 01:59:59+00, incremental, 32 MB" in lines
-
-
-def test_top_draws_the_overview_of_a_node_without_the_field():
-    document = to_json(shown(policy=BackupPolicy()))
-    assert top({name: value for name, value in document.items() if name != "backups"}) == top(document)

@@ -9,7 +9,7 @@ import pytest
 from appliance.api.page import feed
 from appliance.api.page.overview import overview
 from appliance.cluster.config import Policy
-from appliance.cluster.records import Change
+from appliance.cluster.records import Change, Config
 from appliance.cluster.values import SyncSet, SyncVersion
 from appliance.ha.model.observation import SenderSeen
 from appliance.ha.model.reports import ReportSeen
@@ -17,10 +17,13 @@ from appliance.status.cluster import cluster_view
 from tests.unit.api.building import HISTORY, LSN, TAKEN_S, published, raft, report, state
 from tests.unit.api.conftest import TOKEN
 from tests.unit.cluster.building import REST, new_state
+from tests.unit.ha.building import GOES_ON_ALONE, senders
+
+NOT_STRICT = Config(3, {"synchronous_mode_strict": False})
 
 
 def waiting_for(*names, k=1, **changes):
-    return state(sync=(SyncVersion(9, 4, SyncSet(k, frozenset(names))),), **changes)
+    return state(sync=(SyncVersion(9, 4, SyncSet(k, frozenset(names))),), config=NOT_STRICT, **changes)
 
 
 def heard(age_s=0.3, **others):
@@ -54,7 +57,9 @@ STOPPED = heard(pg3={"running": False, "status": "stopped", "in_recovery": None}
     ],
 )
 def test_how_many_may_fail(changes, summary):
-    assert cluster_view(published(**changes), TAKEN_S).summary.startswith(summary)
+    own = report("pg1", primary=True, senders=senders("pg2", "pg3"))
+    value = published(**{"report": own, "policy": GOES_ON_ALONE, "state": state(config=NOT_STRICT), **changes})
+    assert cluster_view(value, TAKEN_S).summary.startswith(summary)
 
 
 @pytest.mark.parametrize(

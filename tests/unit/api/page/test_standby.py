@@ -71,12 +71,6 @@ def test_top_shows_the_source_instead_of_a_lease():
     assert not any(line.startswith("Lease") for line in lines)
 
 
-def test_top_draws_the_overview_of_a_node_without_the_field():
-    document = to_json(overview(published(), TAKEN_S))
-    assert document.pop("standby") is None
-    assert [line.plain for line in body(document, 79)] == top(published())
-
-
 def test_a_primary_that_is_being_demoted_is_still_shown_with_its_lease():
     shown = overview(published(state=state(standby=StandbyCluster(StandbyStage.DEMOTING, SOURCE))), TAKEN_S)
     assert (shown.standby, shown.members[0].role, shown.lease.left_s) == (None, "primary", 5.5)

@@ -1,7 +1,5 @@
 """`/api/v1/slots`: who may drop a logical slot, and what reaches the Raft leader."""
 
-from dataclasses import replace
-
 import pytest
 
 from appliance.cluster.api_tokens import digest, told
@@ -45,9 +43,3 @@ def test_force_reason_and_dry_run_reach_the_raft_leader(trusted, node):
 def test_a_name_that_no_slot_can_have_is_refused(trusted, node, name):
     assert trusted.post(f"/api/v1/slots/{name}/drop").status_code == 422
     assert node.requests == []
-
-
-def test_no_request_goes_to_a_raft_leader_that_might_not_understand_it(trusted, node):
-    node.value = replace(node.value, state=state())
-    answer = trusted.post("/api/v1/slots/cdc/drop")
-    assert (answer.status_code, answer.json()["code"], node.requests) == (409, "slot.unknown", [])

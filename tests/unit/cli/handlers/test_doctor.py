@@ -34,7 +34,7 @@ def test_an_inactive_member_slot_is_expected_on_a_standby(me, slot, ok):
     [(3, "quorum", 1, []), (2, "off", 0, ["cluster.few_voters"]), (5, "on", 1, ["sync.low_count"])],
 )
 def test_a_weak_topology_is_only_advice(count, mode, k, codes):
-    view = {"problems": [], "primary": "pg1", "sync": {"mode": mode, "k": k}}
+    view = {"problems": [], "notices": [], "primary": "pg1", "sync": {"mode": mode, "k": k}}
     view["members"] = [{"kind": "data", "version": "", "server_version": 0, "drift": []}] * count
     view["raft"] = {"members": {f"pg{n}": {"role": "voter"} for n in range(count)}}
     assert [(each["code"], each["severity"]) for each in cluster_findings(view)] == [(code, "advice") for code in codes]

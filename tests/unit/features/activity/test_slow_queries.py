@@ -74,7 +74,7 @@ def test_each_moment_counts_once_whoever_answers(members, silent):
     found = members.rank()
     assert (seconds(found), found.total_s, found.unattributed_s) == ({"7": 400, "8": 100}, 500, 0)
     assert {each.member: each.covered_s for each in found.coverage} == {"a": 200, "b": 100, "c": 0}
-    assert {each.member for each in found.coverage if "0.5.0" in each.problem} == set(silent)
+    assert {each.member for each in found.coverage if "does not answer" in each.problem} == set(silent)
 
 
 def test_copies_fill_a_history_that_was_lost(members):

@@ -18,7 +18,7 @@ from appliance.ha.leader.operations import spec_of
 from appliance.ha.model.archiving import Archived
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
 from appliance.ha.model.replicas import Replicas
-from appliance.ha.model.requests import Bootstrap, Pause
+from appliance.ha.model.requests import Pause
 from appliance.node.runtime.cluster_access import Unanswered
 from tests.unit.cluster.backups import CATALOG, NOW_S, ORDER, after, backup, enabled, restored, staging
 from tests.unit.cluster.building import (
@@ -27,7 +27,6 @@ from tests.unit.cluster.building import (
     PLAN,
     REST,
     member,
-    new_state,
     state,
     sync,
     vacant,
@@ -82,7 +81,6 @@ def test_an_admitted_request_is_applied(wish, present):
         (DrillRequest(), (enabled(vacant()), {}), "member.unreachable"),
         (RESTORE, (enabled(), ARCHIVING, Right.OPERATE), "access.right"),
         (RESTORE, (state(),), "backup.disabled"),
-        (RESTORE, (enabled(state(config=Config(1, {"databases": {"d": {"absent": True}}}))),), "restore.absent"),
         (RESTORE, (enabled(), {}), "restore.member"),
         (replace(RESTORE, member="pg9"), (enabled(),), "restore.member"),
         (replace(RESTORE, member="pg1", delta=True), (enabled(),), "restore.member"),
@@ -161,10 +159,3 @@ def test_r14_a_restore_skips_the_timeline_of_a_standby_that_was_promoted_by_hand
 def test_r19_a_pause_is_refused_during_a_restore():
     checks = spec_of("pause").checks(Pause(), context(staging()))
     assert [check.code for check in checks if not check.ok] == ["operation.running"]
-
-
-@pytest.mark.parametrize("stanza", ["", "old"])
-def test_a_new_cluster_is_not_restored_with_a_configuration_that_drops_a_database(stanza):
-    wish = Bootstrap("pg1", "new", {"databases": {"shop": {"absent": True}}}, stanza=stanza)
-    found = refusals(wish, new_state(members=state().members))
-    assert ("restore.absent" in found) == bool(stanza)

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from appliance.cluster.commands import Appoint, OpenElection, Promoted, Rebuild, Release
+from appliance.cluster.commands import Appoint, OpenElection, Promoted, Rebuild, ReleaseWithCause
 from appliance.cluster.values import ASYNCHRONOUS, Position, Vote
 from appliance.ha.agent.decide import decide
 from appliance.ha.agent.restore import is_given_up
@@ -61,7 +61,7 @@ def test_the_primary_gets_time_to_archive_and_releases_its_lease_only_when_it_is
     assert actions(stopping(), primary(stopping_s=STALL_LIMIT_S)) == ()
     assert actions(stopping(), primary(stopping_s=STALL_LIMIT_S + 1)) == (StopPostgres(StopMode.KILL),)
     for clean, end in ((True, Position(2, LSN - 100)), (False, None)):
-        release = Release(
+        release = ReleaseWithCause(
             4, "pg1", f"restore r1: pg1 stopped {'cleanly' if clean else 'without a shutdown checkpoint'}", end
         )
         assert actions(stopping(), stopped(primary(), shut_down=clean)) == (NoteFenced(4), Propose(release))

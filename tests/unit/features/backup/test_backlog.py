@@ -51,6 +51,7 @@ def test_r19_a_backlog_refuses_only_a_restore_that_needs_it(monkeypatch, code, t
     monkeypatch.setattr(examine, "_flushed", lambda *_: Check(code, "pg1", False, "it is behind"))
     monkeypatch.setattr(examine, "_resolved", lambda *_: ("pg2", BackupAnswer(plan=PLAN), []))
     monkeypatch.setattr(examine, "ways_back", lambda *_, **__: ())
+    monkeypatch.setattr(examine, "withdrawal_checks", lambda *_: ())
     _, checks = examine.examine(RestoreRequest(target=target), shown(), None)
     assert all(check.ok for check in checks) is accepted
 

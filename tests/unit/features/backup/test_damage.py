@@ -171,7 +171,7 @@ def test_a_scheduled_verification_needs_format_3_and_runs_once():
     before = enabled()
     document = {**before.config.document, "backup": {**before.config.document["backup"], "verify": "hourly"}}
     change = SetConfig(before.config.version, document)
-    assert refusal(before, change) == "config.invalid"
+    assert refusal(replace(before, format=2), change) == "config.invalid"
     (begun,) = planned(present := after(before, change))
     present = after(after(present, begun), EndTask(begun.id, Attempt(False, 0, 0, "damaged")))
     assert (present.backups.last_verify.message, refusal(present, replace(begun, id="b"))) == ("damaged", "backup.due")

@@ -28,12 +28,11 @@ def member(tmp_path, name, passphrase):
     return Repository(Site("pgbackrest", str(home), "", str(home / "data"), "", "", 1), f"{PROBE_PREFIX}1-pg1.east")
 
 
-@pytest.mark.parametrize("old", [False, True])
 @pytest.mark.parametrize(("ours", "theirs"), [("first", "second"), ("first", ""), ("", "second")])
-def test_a_probe_needs_no_data_directory_and_is_read_only_with_its_passphrase(tmp_path, old, ours, theirs):
+def test_a_probe_needs_no_data_directory_and_is_read_only_with_its_passphrase(tmp_path, ours, theirs):
     writer, reader = member(tmp_path, "a", ours), member(tmp_path, "b", ours)
     assert not reader.has_probe()
-    writer.write_probe(for_old_members=old)
+    writer.write_probe()
     assert (reader.has_probe(), reader.stanzas()) == (True, [])
     with pytest.raises(PostgresError, match="cipher_pass"):
         member(tmp_path, "c", theirs).has_probe()
@@ -130,7 +129,7 @@ def test_a_probe_needs_no_internal_command(tmp_path):
     program.chmod(0o700)
     reader = member(tmp_path, "a", "first")
     writer = Repository(replace(reader.site, program=str(program)), reader.stanza)
-    writer.write_probe(for_old_members=True)
+    writer.write_probe()
     assert reader.has_probe()
     writer.remove()
     assert not reader.has_probe()

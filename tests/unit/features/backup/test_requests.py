@@ -127,11 +127,7 @@ REQUESTS = {
 }
 
 
-def test_no_request_is_sent_before_state_format_2(http, node):
-    """A Raft leader of 0.1.0 would ignore the new fields, and run initdb instead of a restore."""
-    for path, body in REQUESTS.items():
-        answer = http.post(path, json=body)
-        assert (answer.status_code, answer.json()["code"], node.requests) == (409, "backup.format", []), path
+def test_there_is_no_list_without_backups(http):
     assert http.get("backups").json()["code"] == "backup.disabled"
 
 

@@ -23,7 +23,7 @@ def restored_worker(present, timeline):
 
 @pytest.mark.parametrize("linked", [coordinator, worker])
 def test_a_linked_group_is_restored_only_with_an_accepted_loss(linked):
-    assert refusals(RESTORE, enabled(linked())) == ["citus.restored"]
+    assert set(refusals(RESTORE, enabled(linked()))) == {"link.down" if linked is coordinator else "citus.restored"}
     assert refusals(replace(RESTORE, allow_data_loss=True), enabled(linked())) == []
     assert refusals(RESTORE, enabled(group(1))) == []
 

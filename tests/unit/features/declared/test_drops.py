@@ -8,12 +8,11 @@ import pytest
 
 from appliance.cluster.backup.commands import Restored
 from appliance.cluster.commands import Recovered, SetConfig
-from appliance.cluster.declared.commands import DeclareDrops, EndDrops
+from appliance.cluster.declared.commands import EndDrops
 from appliance.cluster.declared.policy import newly_absent
 from appliance.cluster.declared.values import Drop
 from appliance.cluster.records import Config, Order, Right
 from appliance.features.declared.examine import examine
-from appliance.features.declared.rules import unlogged_drops
 from appliance.ha.admission.config import config_checks, configure_command
 from appliance.ha.model.declared import FoundObject, FoundObjects
 from appliance.ha.model.requests import Configure
@@ -65,7 +64,6 @@ def test_a_request_records_the_object_that_the_primary_has_found():
     "case",
     [
         (START, FoundObjects()),
-        (START, FOUND, "rollback to version 1"),
         (standbys.following(),),
         (configured(START, ABSENT),),
     ],
@@ -107,16 +105,6 @@ def test_other_data_cancel_a_drop():
 def test_an_upgrade_rollback_cancels_a_drop():
     rolled_back = after(pending(upgrades.phases()[-2]), upgrades.COMMANDS[-1])
     assert (rolled_back.drops, rolled_back.config.document["databases"]) == ((), ABSENT["databases"])
-
-
-def test_before_format_3_only_a_new_entry_is_left_to_the_primary():
-    old = state()
-    command, _ = asked(old)
-    new = after(old, command)
-    assert not isinstance(command, DeclareDrops)
-    assert unlogged_drops(old, new) == {PATH}
-    assert not unlogged_drops(new, configured(new, {**ABSENT, "ttl": "9s"}))
-    assert not unlogged_drops(START, configured(START, ABSENT))
 
 
 def test_the_dry_run_of_a_replacement_names_what_it_gives_up():

@@ -9,7 +9,7 @@ from appliance.cli.handlers.declared import dropped_by
 from appliance.cluster import config_input
 from appliance.cluster.config import read_policy
 from appliance.cluster.config_formats import needing_format
-from appliance.cluster.declared.policy import absent_keys
+from appliance.cluster.declared.policy import absent_paths
 from appliance.cluster.declared.values import Database, Extension, Membership, Role
 from appliance.cluster.records import Right
 from appliance.cluster.redaction import hidden_setting
@@ -125,6 +125,6 @@ def test_any_input_is_refused_or_stored_in_a_stable_form_that_drops_only_on_requ
         policy = read_policy(document)
         assert read_policy(config_input.convert(json.loads(json.dumps(document))).document) == policy
         assert "absent" in repr(given) or not dropped_by(present, document)
-        assert "'absent': True" in repr(document) or not list(absent_keys(policy.roles, policy.databases))
+        assert "'absent': True" in repr(document) or not list(absent_paths(policy.roles, policy.databases))
         present, accepted = document, accepted + 1
     assert accepted > 100

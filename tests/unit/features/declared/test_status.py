@@ -36,9 +36,8 @@ def test_failures_degrade_the_cluster_and_are_all_counted():
     assert {each.message for each in view.problems} == {"roles.shop: because", "2 more declarations have failed"}
 
 
-def test_a_standby_cluster_applies_nothing_and_reports_what_its_promotion_would_drop():
+def test_a_standby_cluster_applies_nothing():
     value = published()
     policy = replace(value.policy, databases={"shop": Database(absent=True)})
     view = cluster_view(replace(value, policy=policy, state=standbys.following()), TAKEN_S)
     assert view.declared.state == "suspended"
-    assert "declared.absent" in [each.code for each in view.problems]

@@ -54,13 +54,10 @@ def test_a_row_in_every_format(fleet, appliance, rows, command):
     assert yaml.safe_load(appliance(command, ALL, "-o", "yaml").out) == [rows(command)["eu"]]
 
 
-def test_an_old_release_and_a_standby_cluster(fleet, appliance):
+def test_a_standby_cluster(fleet, appliance):
     view = fleet.view()
-    old = ("name", "node", "verdict", "problems", "primary", "members", "applied", "quorum")
-    fleet.add("a", fleet.answering({key: view[key] for key in old}))
     fleet.add("b", fleet.answering({**view, "primary": None, "standby": {"leader": "pg2"}}))
     assert appliance("status", ALL, "-o", "tsv").out.splitlines()[1:] == [
-        "a\thealthy\tpg1\t15.14\t0.1.0\t0 B\toff\toff\t-",
         "b\thealthy\tpg2 (standby)\t15.14\t0.1.0\t0 B\toff\toff\t-",
     ]
 

@@ -6,7 +6,6 @@ from tests.unit.cli.handlers.test_status import stale
 from tests.unit.status.test_verdicts import QUEUE, sampled, without_standby
 
 ASKED = ((), ("--only", "cluster"), ("--only", "application"))
-NEW_FIELDS = {"cluster_health", "application_health", "application_unknown", "headline"}
 
 
 @pytest.mark.parametrize(
@@ -32,15 +31,6 @@ def test_the_headline_is_in_every_command(fleet, appliance):
         assert "application blocked; cluster healthy" in appliance(command, "--api", url).out.splitlines()[0]
         assert "application blocked; cluster healthy" in appliance(command, "--all-contexts").out
     assert "application blocked; cluster healthy" in appliance("doctor", "--api", url).out
-
-
-def test_an_older_node_is_judged_by_its_problems(fleet, appliance):
-    view = {key: value for key, value in fleet.view().items() if key not in NEW_FIELDS}
-    queue = {"code": "locks.queue", "severity": "critical", "member": "pg1", "message": "", "hint": ""}
-    blocked = {**view, "verdict": "critical", "problems": [{**queue, "application": True}]}
-    for old, codes in ((view, [0, 0, 3]), (blocked, [2, 0, 2])):
-        url = fleet.answering(old)
-        assert [appliance("check", "--api", url, *only).code for only in ASKED] == codes
 
 
 def test_a_wrong_subject_is_refused(fleet, appliance):

@@ -182,9 +182,11 @@ def test_a_scheduled_time_is_used_once_and_not_before_the_schedule_was_set():
 
 def test_automatic_repair_stops_on_a_failing_disk():
     members = {"pg2": damaged("pg2", episodes_s=(1.0, 2.0, 3.0)), "pg3": damaged("pg3", episodes_s=(3.0,))}
-    present = state(config=Config(1, {"integrity": {"repair": "auto"}}), integrity=Integrity(members=members))
+    present = state(
+        config=Config(1, {"integrity": {"repair": "auto", "verify": "off"}}), integrity=Integrity(members=members)
+    )
     assert _due(present, DAY_S).scope.members == ("pg3",)
-    assert _due(replace(present, config=Config(1, {})), DAY_S) is None
+    assert _due(replace(present, config=Config(1, {"integrity": {"verify": "off"}})), DAY_S) is None
 
 
 def test_members_that_differ_are_not_repaired_automatically_and_keep_their_versions():
@@ -193,7 +195,7 @@ def test_members_that_differ_are_not_repaired_automatically_and_keep_their_versi
         return name, MemberDamage(f"inc-{name}", (file,))
 
     members = dict([side("pg1", "unconfirmed", 90), side("pg2", "unconfirmed", 90), side("pg3", "differs", 0)])
-    running = apply(state(config=Config(1, {"integrity": {"repair": "auto"}})), BEGIN).state
+    running = apply(state(config=Config(1, {"integrity": {"repair": "auto", "verify": "off"}})), BEGIN).state
     noted = replace(apply(running, NoteDamage("v1", 4, members, 1.0)).state, operations=())
     assert _due(noted, DAY_S) is None
     assert [len(with_known_damage(Health(), noted, name).faults) for name in members] == [0, 0, 1]

@@ -106,7 +106,7 @@ def test_the_other_site_cannot_revive_a_revoked_token():
     web, empty = RouterToken("1", "web", ("app",), "d"), state()
 
     def store(present, own):
-        return router_tokens.store(present, router_tokens.command_for(present, own, None, Order()))
+        return router_tokens.store(present, router_tokens.command_for(own, None, Order()))
 
     valid = store(empty, *router_tokens.missing(empty, [web]))
     revoked = store(valid, *router_tokens.missing(valid, [replace(web, revoked=True)]))
@@ -148,13 +148,12 @@ def test_local_settings_never_open_a_section_or_change_the_pool_mode():
             assert all(name.isidentifier() and name != "pool_mode" for name in names)
 
 
-@pytest.mark.parametrize("number", [4, 5])
-def test_a_tokens_terms_are_stored_from_format_5_until_it_is_revoked(number):
+def test_a_tokens_terms_are_stored_until_it_is_revoked():
     web, terms = RouterToken("1", "web", ("app",), "d"), RouterTokenTerms("ada", "", ("east",), 100.0)
-    empty = state(format=number)
-    valid = router_tokens.store(empty, router_tokens.command_for(empty, web, terms, Order()))
-    assert [router_tokens.has_expired(valid, web, now_s) for now_s in (99, 100)] == [False, number == 5]
-    revocation = router_tokens.command_for(valid, replace(web, revoked=True), terms, Order())
+    empty = state()
+    valid = router_tokens.store(empty, router_tokens.command_for(web, terms, Order()))
+    assert [router_tokens.has_expired(valid, web, now_s) for now_s in (99, 100)] == [False, True]
+    revocation = router_tokens.command_for(replace(web, revoked=True), terms, Order())
     assert router_tokens.store(valid, revocation).router_token_terms == {}
 
 

@@ -84,6 +84,7 @@ class Scenario(Driver):
         tls = {name: str(directory / name) for name in ("ca", "cert", "key")}
         postgresql = {"prewarm_interval": self.prewarm_interval}
         features = [each for each in FEATURES if self.samples_activity or each.name != "activity"]
+        features = [each for each in features if each.name != "integrity" or self.feature == "integrity"]
         super().__init__(monkeypatch, directory, published(), features, tls=tls, postgresql=postgresql)
         self.patch(client.Connection, "open", self.connect)
         self.patch(client, "time", SimpleNamespace(sleep=lambda _: None))

@@ -26,7 +26,6 @@ from appliance.node.agent.password_sync import PasswordSync
 from appliance.node.runtime.rpc import CredentialsAnswer, encode
 from appliance.postgres.config.scram import shows
 from appliance.postgres.util.errors import PostgresError
-from tests.unit.api.building import state
 from tests.unit.cluster import citus, sites
 from tests.unit.cluster.backups import after
 from tests.unit.features.services.scenarios import (
@@ -98,19 +97,6 @@ def test_an_election_during_a_round_stops_its_next_statement(begin):
     node.on_action = lambda _: node.elect("pg2")
     node.work(1)
     assert (bool(node.password), node.state.primary, node.verifier) == (True, "pg2", "")
-
-
-@pytest.mark.parametrize("end", [lambda node: node.restart(), lambda node: node.elect("pg1")])
-def test_a_drop_that_activates_the_service_before_format_3_ends_with_the_process_or_epoch(begin, end):
-    node = begin(Declared)
-    node.change(state())
-    node.run(1)
-    configure(node, {"databases": {"old": {"absent": True}}})
-    node.run()
-    assert list(node.last_round.unlogged) == [("databases", "old")]
-    end(node)
-    node.run()
-    assert node.last_round.unlogged == {}
 
 
 def test_a_backups_child_is_killed_although_the_stanza_is_gone(begin):

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from appliance.cli.handlers.failover import prospect_lines
-from appliance.cluster.commands import Appoint, NotePosition
+from appliance.cluster.commands import AppointWithFacts, NotePosition
 from appliance.cluster.config import read_policy
 from appliance.cluster.json_values import to_json
 from appliance.cluster.links.card import card_of
@@ -103,7 +103,7 @@ def test_a_zone_failover_waits_while_the_other_site_has_more():
     assert isinstance(starts.commands[0], BeginZoneFailover)
 
 
-@pytest.mark.parametrize(("more_bytes", "kinds"), [(400, [Appoint]), (2 << 20, [])])
+@pytest.mark.parametrize(("more_bytes", "kinds"), [(400, [AppointWithFacts]), (2 << 20, [])])
 def test_maximum_lag_on_failover_counts_the_other_sites_wal(more_bytes, kinds):
     present, known = with_link(vacant()), Position(2, LSN + more_bytes)
     votes = heard(*(report(name, streaming=False, vote=vote(name)) for name in ("pg2", "pg3")))

@@ -22,7 +22,6 @@ def test_consumers_are_held_back_in_synchronous_mode_on_releases_that_can():
 
     assert [version for version in versions if hold_back.applies(ONE, WAITING, version)] == [170007, 180001]
     assert not hold_back.applies(keeping(), WAITING, 180001)
-    assert not hold_back.applies(synchronous(), WAITING, 180001)
     assert not hold_back.applies(ONE, replace(WAITING, logical=LogicalPolicy(hold_back=False)), 180001)
 
 

@@ -8,16 +8,16 @@ from appliance.ha.model.logical_slots import Pin, Readiness
 from appliance.ha.model.reports import FRESH_S
 from appliance.ha.slots import proof
 from appliance.ha.slots.members import Elsewhere, is_enabled, keeps_copies, sends_feedback, shared_lsn
-from tests.unit.cluster.building import LSN, SWITCH, member, state, with_members
+from tests.unit.cluster.building import LSN, SWITCH, member, new_state, state, with_members
 from tests.unit.features.slots.building import CDC, CONFIRMED, copy, having, keeping
 from tests.unit.ha.building import APPOINTED, FORKED, heard, report
 
 XIDS = 1 << 32
 
 
-def test_slots_are_kept_from_format_2_on():
+def test_slots_are_kept_once_the_cluster_is_bootstrapped():
     assert is_enabled(keeping())
-    assert not is_enabled(state())
+    assert not is_enabled(new_state())
 
 
 @pytest.mark.parametrize(

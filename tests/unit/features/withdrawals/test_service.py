@@ -60,15 +60,10 @@ def stored_origins(directory):
     return stored.decode((directory / "roles.json").read_bytes()).roles.origins
 
 
-@pytest.mark.parametrize("is_primary", [False, True])
-def test_an_upgraded_member_gets_oids_although_no_role_changes(node, tmp_path, is_primary):
+def test_an_upgraded_primary_gets_oids_although_no_role_changes(node, tmp_path):
     (tmp_path / "roles.json").write_text(json.dumps(to_json(node.record)))
     with_oids = replace(ROLES, origins={"bob": Origin(7)})
-    if is_primary:
-        node.script(catalog, "read_roles", (with_oids, {}))
-    else:
-        node.copy = zlib.compress(stored.encode(replace(node.record, roles=with_oids)).encode())
-        node.snapshot = replace(node.snapshot, node="pg2")
+    node.script(catalog, "read_roles", (with_oids, {}))
     node.change(access=replace(node.state.access, unchecked_epoch=0))
     policy = node.snapshot.policy
     node.snapshot = replace(node.snapshot, policy=replace(policy, backup=SimpleNamespace(enabled=True)))

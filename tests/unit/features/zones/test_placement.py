@@ -196,5 +196,5 @@ def test_an_invalid_setting_is_refused_with_its_cause(settings, problem):
 @pytest.mark.parametrize("settings", [REMOTE, {"zone_failover": {"after": "30s"}}])
 def test_the_settings_wait_for_state_format_2(settings):
     command = SetConfig(1, {"zones": ["east", "west"], **settings})
-    assert "needs state format 2" in apply(plain(), command).refused
-    assert apply(replace(plain(), format=2), command).refused is None
+    assert "needs state format 2" in apply(replace(plain(), format=1), command).refused
+    assert apply(plain(), command).refused is None

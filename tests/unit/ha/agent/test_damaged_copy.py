@@ -19,10 +19,10 @@ REBUILDING = state(members={**state().members, "pg3": member("pg3", incarnation=
 REQUESTED = turn(OperationKind.REINIT, before=REBUILDING)
 
 
-def failed(*sources, seen=SOUND, error="the source has damaged pages: block 2"):
+def failed(*sources, seen=SOUND, error="the source has damaged pages: block 2", cause=Failure.DAMAGED_PAGES):
     notes = marked(seen.notes, turn(OperationKind.REINIT), seen, needed=True)
     for source in sources:
-        notes = after_failure(notes, source, error)
+        notes = after_failure(notes, source, error, cause=cause)
     return notes
 
 
@@ -51,7 +51,7 @@ def test_a_named_source_is_the_only_one():
 
 
 def test_another_failure_is_retried_with_the_same_source():
-    assert actions(REQUESTED, failed("pg1", error="connection lost")) == (Clone("pg1"),)
+    assert actions(REQUESTED, failed("pg1", error="connection lost", cause=None)) == (Clone("pg1"),)
 
 
 @pytest.mark.parametrize(
@@ -65,12 +65,12 @@ def test_an_unusable_directory_never_returns(present, seen):
 
 def test_lack_of_space_fails_the_request_after_one_more_way_unless_the_directory_is_unusable():
     error = "the base backup needs 30 MiB and /data has 9 MiB free"
-    assert plan(failed("pg1", error=error)) is None
-    notes = failed("pg1", "pg1", error=error)
+    assert plan(failed("pg1", error=error, cause=Failure.NO_SPACE)) is None
+    notes = failed("pg1", "pg1", error=error, cause=Failure.NO_SPACE)
     (command,) = plan(notes).commands
     assert (command.phase, error in command.detail, "damage" in command.detail) == (Phase.FAILED, True, False)
     assert (actions(REQUESTED, notes), actions(REBUILDING, notes)) == ((), (RenewIncarnation(),))
-    notes = failed("pg1", "pg1", error=error, seen=stopped(SOUND, reverted=True))
+    notes = failed("pg1", "pg1", error=error, cause=Failure.NO_SPACE, seen=stopped(SOUND, reverted=True))
     assert (actions(REQUESTED, notes), plan(notes)) == ((Clone("pg1"),), None)
 
 

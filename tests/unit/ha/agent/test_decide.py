@@ -7,6 +7,7 @@ import pytest
 from appliance.cluster.adoption.values import AdoptionPhase
 from appliance.cluster.apply import apply
 from appliance.cluster.archive_replay.values import ArchiveEnd, ArchiveReplay
+from appliance.cluster.causes import PrimaryStop, StopCause
 from appliance.cluster.commands import (
     AbandonBootstrap,
     Announce,
@@ -17,6 +18,7 @@ from appliance.cluster.commands import (
     Rebuilt,
     Recovered,
     Release,
+    ReleaseWithCause,
     RemoveMember,
     SetGuarded,
 )
@@ -202,7 +204,10 @@ CASES = {
     "crashed": (
         synchronous(),
         stopped(primary()),
-        [NoteFenced(4), Propose(Release(4, "pg1", "PostgreSQL ended on pg1"))],
+        [
+            NoteFenced(4),
+            Propose(ReleaseWithCause(4, "pg1", "PostgreSQL ended on pg1", stop=PrimaryStop(StopCause.CRASH))),
+        ],
     ),
     "without_watchdog": (
         APPOINTED,
@@ -224,6 +229,7 @@ CASES = {
     "retire": (REMOVED, standby(), [StopPostgres(StopMode.FAST)]),
     "mark_kept": (RECOVERED, standby(notes=Notes(4, 4, recovery=7)), [MarkDirectory("inc-pg2", 7)]),
     "announce": (state(), replace(standby(), me=MOVED), [Propose(Announce(MOVED))]),
+    "await_oldest_format": (state(format=5), stopped(standby()), []),
     "install_restored": (backups.restored(), stopped(standby()), [InstallRestored("inc-restored")]),
     "stop_superseded": (backups.restored(), standby("pg3"), [StopPostgres(StopMode.FAST)]),
     "restore_first": (replace(BOOTSTRAPPING, bootstrap_plan=PLAN), FRESH, [RestoreFirst(PLAN)]),
@@ -1316,3 +1322,9 @@ def test_after_the_promotion_the_old_primary_waits_only_if_another_standby_can_c
     sync = replace(before.sync_now, wanted=replace(before.sync_now.wanted, members=frozenset({"pg1", "pg3"})))
     promoting = replace(before, appointment=held, epoch=5, sync=(sync,))
     assert decide(promoting, replace(OLD_PRIMARY, successors=frozenset()), POLICY).rule == rule
+
+
+@pytest.mark.parametrize("name", list(CASES)[: list(CASES).index("fence_reverted") + 1])
+def test_a_node_fences_below_the_oldest_format_too(name):
+    present, seen, expected = CASES[name]
+    assert list(decide(replace(present, format=1), seen, POLICY).actions) == expected

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from appliance.cluster.backup.values import Attempt, Backups, Catalog, Damage, Gap, Window
+from appliance.cluster.causes import Failure
 from appliance.cluster.integrity.values import Integrity
 from appliance.cluster.records import OperationKind
 from appliance.cluster.values import Position
@@ -161,7 +162,7 @@ def attempts(count, **changes):
     for _ in range(count):
         decision = decide(backed_up(), waiting(notes, **changes), ENABLED)
         taken.append(decision.actions)
-        notes = after_failure(with_way(notes, *decision.actions, decision.because), "pg1", FULL)
+        notes = after_failure(with_way(notes, *decision.actions, decision.because), "pg1", FULL, cause=Failure.NO_SPACE)
     return taken, notes
 
 
@@ -218,7 +219,9 @@ def test_r12a_a_failed_trial_ends_a_reinit_with_the_old_data():
 
 
 def test_a_refused_copy_in_place_names_the_consent():
-    (alert,) = alerts(LEAVING, waiting(after_failure(replace(TIGHT, way=Way.IN_PLACE), "pg1", FULL)))
+    (alert,) = alerts(
+        LEAVING, waiting(after_failure(replace(TIGHT, way=Way.IN_PLACE), "pg1", FULL, cause=Failure.NO_SPACE))
+    )
     assert "`appliance reinit pg3 --in-place`" in alert.hint
 
 

@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from appliance.cluster.apply import apply
 from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.upgrade.values import Stage
 from appliance.cluster.values import Position, Vote
@@ -125,7 +126,8 @@ def test_checkpoints_are_repeated_until_one_is_short_or_they_stop_shrinking(dura
         assert action == Checkpoint("r1", repeat=True)
         pending.checkpoint_began(action, now_s)
         pending.checkpoint_ended(now_s := now_s + took_s)
-    assert decide(RESTART, observed(), POLICY).actions == (StopPostgres(StopMode.FAST),)
+    (stopping,) = decide(RESTART, observed(), POLICY).actions
+    assert decide(apply(RESTART, stopping.command).state, observed(), POLICY).actions == (StopPostgres(StopMode.FAST),)
     assert observed().stop_estimate == StopEstimate(0.0, durations[-1])
 
 

@@ -35,11 +35,6 @@ def test_an_unverified_position_comes_from_the_files(seen):
     assert votes.cast_vote(vacant(), replace(seen, wal_end=FROM_FILES)) == vote("pg2", FROM_FILES.lsn)
 
 
-def test_a_member_that_cannot_be_promoted_does_not_vote_while_a_raft_leader_might_not_know_that():
-    assert votes.cast_vote(vacant(), replace(stopped(voter()), wal_end=FROM_FILES)) is None
-    assert votes.cast_vote(vacant(), silent(wal_end=FROM_FILES, replay_still_s=1.0)) is not None
-
-
 @pytest.mark.parametrize("field", ["receiver_running", "upstream", "other_source", "moving"])
 def test_a_standby_that_may_still_receive_wal_does_not_vote(field):
     seen = replace(replaying(received_whole=True, **{field: True}), wal_end=FROM_FILES)

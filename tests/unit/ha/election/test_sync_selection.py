@@ -12,7 +12,7 @@ from appliance.ha.model.reports import LeaderSeen
 from tests.unit.cluster.building import LSN, member, sync, synchronous, with_members
 from tests.unit.ha.building import heard, report, senders, streaming
 
-QUORUM, ON = Policy(), Policy(synchronous_mode="on")
+QUORUM, ON = Policy(synchronous_mode_strict=False), Policy(synchronous_mode="on", synchronous_mode_strict=False)
 BOTH = SyncSet(1, frozenset({"pg2", "pg3"}))
 
 

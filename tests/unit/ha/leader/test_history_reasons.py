@@ -170,7 +170,9 @@ def test_the_votes_are_in_the_log_and_in_explain_but_not_in_the_history_line():
 
 def test_explain_names_the_change_for_an_entry_of_an_older_release():
     entry, _ = elected(contested())
-    (change,) = explain(state(history=(replace(entry, reason="old text"),)), {}, read_policy({}), 0.1).changes
+    (change,) = explain(
+        state(history=(replace(entry, reason="old text", facts=None),)), {}, read_policy({}), 0.1
+    ).changes
     assert change.text.startswith("failover from pg1 to pg2: old text")
 
 

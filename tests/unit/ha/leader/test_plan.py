@@ -10,9 +10,9 @@ from appliance.cluster.apply import apply
 from appliance.cluster.archive_replay.values import ArchiveEnd, ArchiveReplay
 from appliance.cluster.commands import (
     AdvanceOperation,
-    Appoint,
+    AppointWithFacts,
     Depose,
-    NotePosition,
+    NoteProgress,
     OpenElection,
     RaiseFormat,
     Release,
@@ -21,7 +21,8 @@ from appliance.cluster.commands import (
     StartOperation,
 )
 from appliance.cluster.config import policy_in_force
-from appliance.cluster.records import OperationKind, Phase, Standstill
+from appliance.cluster.progress import is_record_end
+from appliance.cluster.records import ElectionFacts, OperationKind, Phase, Standstill
 from appliance.cluster.sites.values import Cause, Term
 from appliance.cluster.upgrade.values import Stage
 from appliance.cluster.values import (
@@ -33,6 +34,7 @@ from appliance.cluster.values import (
     LeaseStatus,
     NodeRole,
     Position,
+    Reached,
     SyncSet,
     Timeline,
 )
@@ -74,6 +76,7 @@ from tests.unit.ha.building import (
     APPOINTED,
     AT,
     FIT,
+    GOES_ON_ALONE,
     HEARD_AT,
     POLICY,
     UNFIT,
@@ -107,6 +110,11 @@ def targeted(target="pg2", **changes):
     )
 
 
+def noted(lsn):
+    reached = {"pg1": Reached("inc-pg1", lsn)} if is_record_end(lsn) else {}
+    return NoteProgress(4, Position(2, lsn), reached, HEARD_AT)
+
+
 def knowing(*formats, **ages):
     """Fresh reports of members that know formats up to these."""
     reports = heard(*(report(name, format=number) for name, number in zip(NAMES, formats, strict=False)))
@@ -119,6 +127,7 @@ def commands(now):
 
 BACKING_UP = policy_in_force(backups.enabled())
 CASES = {
+    "reach_oldest_format": situation(state(format=1), knowing(7, 7)),
     "number_recovery": situation(log_incarnation=7),
     "take_term": two_sites.now(sites.linked(), higher=Term(2, "west", Cause.FAILOVER)),
     "lead_site": two_sites.CONFIRMED,
@@ -149,7 +158,7 @@ CASES = {
     "begin_scheduled": replace(situation(SCHEDULED), wall_s=1e9),
     "take_turns": situation(turn(OperationKind.RESTART), heard(report("pg1"), report("pg3", postmaster_start="new"))),
     "finish_removal": situation(with_members(state(), member("pg2", leaving=True))),
-    "raise_format": situation(reports=knowing(2, 3, 2)),
+    "raise_format": situation(state(format=6), knowing(7, 8, 7)),
     "note_position": situation(reports=heard(report("pg1", lsn=LSN + 1)), noted_s=NOTE_EVERY_S),
     "note_standstill": situation(standstill=STANDSTILL),
     "name_stanza": situation(backups.enabled(stanza=""), policy=BACKING_UP),
@@ -310,7 +319,8 @@ def test_the_appointment_carries_all_votes_the_next_timeline_and_the_reason():
         "Failover from pg1 to pg2: the lease is expired;"
         " replication was asynchronous: commits after 0/3000000 on timeline 2 may be lost"
     )
-    assert command == Appoint(5, "pg2", (vote("pg2"), vote("pg3", LSN - 1)), 3, ASYNCHRONOUS, reason, AT)
+    votes = (vote("pg2"), vote("pg3", LSN - 1))
+    assert command == AppointWithFacts(5, "pg2", votes, 3, ASYNCHRONOUS, reason, AT, facts=ElectionFacts())
 
 
 LINKED = {"incarnation": "", "upgrade": UpgradeSeen(UpgradeRecord(1, begun=frozenset({UpgradeStep.CONVERT})))}
@@ -483,7 +493,7 @@ def test_failover_with_a_dead_primary_step_by_step():
     for leader, reports, kind in (
         ({"confirmed_s": DEPOSE_S + 0.1}, others, Depose),
         ({}, others, OpenElection),
-        ({"election_s": 0.2}, voted(vote("pg2"), vote("pg3", LSN - 9)), Appoint),
+        ({"election_s": 0.2}, voted(vote("pg2"), vote("pg3", LSN - 9)), AppointWithFacts),
     ):
         (command,) = commands(situation(present, reports, **leader))
         assert type(command) is kind
@@ -583,7 +593,7 @@ def test_who_is_shut_down_neither_wins_nor_is_waited_for_by_the_next_commits():
     ballot = [report(v.node, vote=v) for v in (vote("pg1"), vote("pg2"), vote("pg3"))]
     ends = heard(*(replace(said, ending=said.node in {"pg1", "pg2"}) for said in ballot))
 
-    (chosen,) = commands(situation(present, ends, WAITING))
+    (chosen,) = commands(situation(present, ends, GOES_ON_ALONE))
     assert (chosen.node, chosen.wanted) == ("pg3", SyncSet())
     assert len(chosen.votes) == 3, "its vote counts"
     everybody = heard(*(replace(said, ending=True) for said in ballot))
@@ -641,14 +651,14 @@ def test_a_switchover_that_ended_elsewhere_has_failed():
 @pytest.mark.parametrize(
     ("present", "reports", "noted_s", "expected"),
     [
-        (state(), heard(report("pg1", lsn=LSN + 1)), NOTE_EVERY_S, [NotePosition(4, Position(2, LSN + 1), HEARD_AT)]),
+        (state(), heard(report("pg1", lsn=LSN + 1)), NOTE_EVERY_S, [noted(LSN + 1)]),
         (state(), heard(report("pg1", lsn=LSN + 1)), NOTE_EVERY_S - 0.1, []),
         (state(), heard(report("pg1", lsn=LSN)), 99.0, []),
-        (state(), heard(report("pg1", lsn=LSN - 1)), 99.0, []),
+        (state(reached={"pg1": Reached("inc-pg1", LSN)}), heard(report("pg1", lsn=LSN - 1)), 99.0, []),
         (state(), heard(report("pg1", lsn=LSN + 1, timeline=1)), 99.0, []),
         (state(), heard(report("pg1", lsn=LSN + 1, in_recovery=True)), 99.0, []),
         (state(), heard(report("pg2", lsn=LSN + 1)), 99.0, []),
-        (state(last_known=None), heard(report("pg1")), 99.0, [NotePosition(4, Position(2, LSN), HEARD_AT)]),
+        (state(last_known=None), heard(report("pg1")), 99.0, [noted(LSN)]),
     ],
 )
 def test_the_position_of_the_primary_is_noted_while_it_moves(present, reports, noted_s, expected):
@@ -661,17 +671,17 @@ def test_the_position_of_the_primary_is_noted_while_it_moves(present, reports, n
 @pytest.mark.parametrize(
     ("present", "reports", "replicas", "expected"),
     [
-        (state(), knowing(2, 3, 2), NAMES, [RaiseFormat(2)]),
-        (state(format=2), knowing(4, 3, 5), NAMES, [RaiseFormat(3)]),
-        (state(), knowing(2, 3, 2), NAMES, []),
-        (state(), knowing(2, 1, 2), NAMES, []),
+        (state(format=6), knowing(7, 8, 7), NAMES, [RaiseFormat(7)]),
+        (state(), knowing(9, 8, 10), NAMES, [RaiseFormat(8)]),
+        (state(), knowing(7, 8, 7), NAMES, []),
+        (state(format=6), knowing(7, 6, 7), NAMES, []),
         # Who is away may come back as it was: it is waited for, until it is removed.
-        (state(), knowing(2, 2), NAMES, []),
-        (state(), knowing(2, 2, 2, pg3=FRESH_S + 0.1), NAMES, []),
-        (state(members={n: member(n) for n in ("pg1", "pg2")}), knowing(2, 2), ("pg1", "pg2"), [RaiseFormat(2)]),
+        (state(format=6), knowing(7, 7), NAMES, []),
+        (state(format=6), knowing(7, 7, 7, pg3=FRESH_S + 0.1), NAMES, []),
+        (state(format=6, members={n: member(n) for n in NAMES[:2]}), knowing(7, 7), NAMES[:2], [RaiseFormat(7)]),
         # Who joins belongs to consensus before it has announced itself.
-        (state(), knowing(2, 2, 2), (*NAMES, "pg4"), []),
-        (state(members={}), {}, (), []),
+        (state(format=6), knowing(7, 7, 7), (*NAMES, "pg4"), []),
+        (state(format=6, members={}), {}, (), []),
     ],
 )
 def test_the_format_is_raised_when_every_member_has_just_said_that_it_knows_it(present, reports, replicas, expected):
@@ -736,7 +746,7 @@ def test_the_appointments_here_are_those_that_apply_takes():
 def test_a_new_raft_leader_takes_nobody_for_gone_who_has_not_reported_to_it_yet():
     """Seen: commits waited for nobody for 0.3 s after the raft leadership had gone to a witness."""
     heard_first = {"pg1": streaming("pg2", "pg3")["pg1"]}
-    led = {"reports": heard_first, "policy": WAITING}
+    led = {"reports": heard_first, "policy": GOES_ON_ALONE}
 
     assert commands(situation(synchronous(), **led, leading_s=WAITING.all_heard_after_s)) == []
     (change,) = commands(situation(synchronous(), **led, leading_s=WAITING.all_heard_after_s + 0.01))
@@ -794,3 +804,21 @@ def test_r9_a_failure_timeout_that_has_become_shorter_counts_from_then_on():
 
     assert commands(situation(synchronous(), **led, config_s=0.5)) == []
     assert [type(command) for command in commands(situation(synchronous(), **led, config_s=0.51))] == [OpenElection]
+
+
+@pytest.mark.parametrize("number", [1, 5])
+@pytest.mark.parametrize(
+    ("reports", "leading_s", "expected"),
+    [
+        (knowing(7, 7, 7), 0.0, [RaiseFormat(7)]),
+        (knowing(7, 6, 7), 0.0, [RaiseFormat(6)]),
+        (knowing(7, 7), 0.0, []),
+        (knowing(7, 7), 9.0, [RaiseFormat(6)]),
+        (knowing(7, 7, 5), 9.0, []),
+        (knowing(7, 7, 5, pg3=FRESH_S + 0.1), 9.0, [RaiseFormat(6)]),
+    ],
+    ids=["all new", "one of 0.6.0", "not all heard yet", "one offline", "an older one runs", "it has stopped"],
+)
+def test_below_the_oldest_format_a_vacant_cluster_only_raises_it(number, reports, leading_s, expected):
+    present = state(format=number, lease=LeaseStatus.EXPIRED)
+    assert commands(situation(present, reports, leading_s=leading_s, replicas=frozenset(NAMES))) == expected

@@ -12,6 +12,7 @@ from appliance.cluster.commands import (
     CancelOperation,
     ChangeSync,
     EndStep,
+    EndStepWithKill,
     StartOperation,
 )
 from appliance.cluster.records import OperationKind, Phase, RestartWish
@@ -65,7 +66,7 @@ def test_a_restart_goes_from_member_to_member_and_ends():
         assert command == BeginStep("r1", name, "old", AT)
         assert plan(situation(present, OLD)).commands == (), "it has not begun anew"
         command, present = proposed(situation(present, NEW))
-        assert (type(command), command.member) == (EndStep, name)
+        assert (type(command), command.member) == (EndStepWithKill, name)
     command, present = proposed(situation(present, NEW))
     assert (command.phase, command.detail) == (Phase.DONE, "restarted: pg3, pg2, pg1")
 
@@ -94,7 +95,7 @@ def test_a_primary_is_back_when_it_lets_applications_in():
     present = turn(OperationKind.RESTART, "pg1")
     gated = heard(report("pg1", postmaster_start="new", gate="waits for pg2"))
     assert plan(situation(present, gated)).commands == ()
-    assert plan(situation(present, NEW)).commands[0] == EndStep("r1", "pg1", AT, "pg1 is back after 0.0 s")
+    assert plan(situation(present, NEW)).commands[0] == EndStepWithKill("r1", "pg1", AT, "pg1 is back after 0.0 s")
 
 
 def test_one_that_does_not_come_back_ends_the_operation_before_the_next_one_goes():
@@ -184,7 +185,8 @@ def test_a_primary_makes_a_checkpoint_before_it_is_stopped_in_its_turn():
     assert decide(present, primary(postmaster=old), POLICY).actions == (Checkpoint("r1", repeat=True),)
     assert decide(present, primary(postmaster=old, checkpointing=True), POLICY).actions == ()
     ready = primary(postmaster=old, checkpointed_operation="r1")
-    assert decide(present, ready, POLICY).actions == (StopPostgres(StopMode.FAST),)
+    (stopping,) = decide(present, ready, POLICY).actions
+    assert decide(apply(present, stopping.command).state, ready, POLICY).actions == (StopPostgres(StopMode.FAST),)
     assert decide(present, primary(postmaster=PostmasterSeen(9.0, "new")), POLICY).actions == ()
 
 

@@ -1,4 +1,4 @@
-"""A switchover's result follows from facts, and is the same when they must be read from an old format's texts."""
+"""A switchover's result follows from facts, and is the same when they must be read from an old entry's text."""
 
 from dataclasses import replace
 
@@ -6,7 +6,6 @@ import pytest
 
 from appliance.cluster import old_texts
 from appliance.cluster.causes import PrimaryStop, StopCause
-from appliance.cluster.codec import THIS
 from appliance.cluster.commands import Depose, ReleaseWithCause
 from appliance.cluster.records import Phase, PhaseMark
 from appliance.cluster.values import Position
@@ -22,20 +21,17 @@ from tests.unit.ha.leader.test_waiting import RESTARTING
 
 END = Position(2, LSN)
 MISLEADING = "; no data lost; no acknowledged commit lost; warning: asynchronous commits may be lost"
-both_formats = pytest.mark.parametrize("number", [4, 5])
 
 
 def release(present, killed="", end=None):
     down = replace(stopped(primary(), shut_down=end is not None), killed=killed)
     command = release_after_stop(present, down, present.appointment, "switchover op1").actions[-1].command
-    assert THIS.format_of(type(command).__name__) <= present.format
     return replace(command, position=end)
 
 
 def elect(present, lsn=LSN + 120, names=("pg2", "pg3"), reports=()):
     now = seen(present, *(vote(name, lsn, election=present.epoch) for name in names))
     (command,) = appoint(replace(now, reports=now.reports | heard(*reports))).commands
-    assert THIS.format_of(type(command).__name__) <= present.format
     return applied(present, command)
 
 
@@ -43,7 +39,7 @@ def result(present):
     return result_of_move(present, present.operations[0], "moved")
 
 
-@pytest.mark.parametrize("formats", [(4, 4), (4, 5), (5, 5)], ids=str)
+@pytest.mark.parametrize("has_facts", [True, False], ids=["facts", "stored before format 5"])
 @pytest.mark.parametrize("why", ["", MISLEADING], ids=["no reason", "misleading reason"])
 @pytest.mark.parametrize(
     ("base", "killed", "end", "phase"),
@@ -57,9 +53,11 @@ def result(present):
         (synchronous, "it hung", None, Phase.FAILED),
     ],
 )
-def test_the_result_of_a_switchover(formats, why, base, killed, end, phase):
-    present = switching(base(format=formats[0]), why=why)
-    present = elect(replace(electing(present, release(present, killed, end)), format=formats[1]))
+def test_the_result_of_a_switchover(has_facts, why, base, killed, end, phase):
+    present = switching(base(), why=why)
+    present = elect(electing(present, release(present, killed, end)))
+    if not has_facts:
+        present = replace(present, history=tuple(replace(entry, facts=None) for entry in present.history))
 
     found, message = result(present)
 
@@ -75,28 +73,25 @@ def test_no_text_changes_the_result(end, phase):
     assert result(replace(present, history=(replace(present.history[-1], reason="reworded"),)))[0] is phase
 
 
-@both_formats
 @pytest.mark.parametrize(("end", "phase"), [(END, Phase.DONE), (None, Phase.FAILED)])
-def test_the_report_proves_the_checkpoint_if_the_lease_was_not_released(number, end, phase):
+def test_the_report_proves_the_checkpoint_if_the_lease_was_not_released(end, phase):
     stopping = operation(Phase.STOPPING, "pg2", marks=(PhaseMark(Phase.STOPPING, AT),))
-    present = electing(state(format=number, operations=(stopping,)), Depose(4, "expired"))
+    present = electing(state(operations=(stopping,)), Depose(4, "expired"))
     assert result(elect(present, reports=[report("pg1", killed="it hung", killed_after=end)]))[0] is phase
 
 
-@both_formats
 @pytest.mark.parametrize(("lsn", "phase"), [(LSN + 120, Phase.DONE), (LSN - 8, Phase.FAILED)])
-def test_a_second_winner_needs_the_last_wal_too(number, lsn, phase):
-    present = switching(state(format=number), target="")
+def test_a_second_winner_needs_the_last_wal_too(lsn, phase):
+    present = switching(state(), target="")
     present = elect(electing(present, release(present, end=END)))
     present = elect(electing(present, Depose(5, "pg2 is lost")), lsn, names=["pg3"])
     assert result(present)[0] is phase
 
 
-@both_formats
-def test_a_crash_is_counted(number):
-    present = synchronous(format=number)
+def test_a_crash_is_counted():
+    present = synchronous()
     command = crashed(present, stopped(primary(), shut_down=False), POLICY).actions[-1].command
-    present = elect(electing(present, command if number == 4 else replace(command, reason="reworded")))
+    present = elect(electing(present, replace(command, reason="reworded")))
     watch = CrashWatch()
     earlier = replace(present, history=(replace(present.history[-1], epoch=4),))
     assert [watch.count(each, 0.0, primary_runs=False, stopping=False) for each in (earlier, present)] == [0, 1]
@@ -109,9 +104,8 @@ def test_a_recorded_cause_overrides_the_text():
 
 
 def test_a_restart_keeps_a_kill_in_its_step():
-    present = RESTARTING
     back = ALL | heard(report("pg1", postmaster_start="new", killed="it hung"))
-    present = applied(present, replace(take_turns(situation(present, back)).commands[0], detail="reworded"))
+    present = applied(RESTARTING, replace(take_turns(situation(RESTARTING, back)).commands[0], detail="reworded"))
     assert take_turns(situation(present, back)).commands[0].detail.endswith("on pg1 was killed because it hung")
 
 

@@ -246,7 +246,6 @@ def test_r9a_no_renewal_follows_the_proposal_of_an_early_election(coordinator, c
     policy = policy_in_force(consensus.state)
     assert coordinator.receive(RENEWAL).read_lease_s == policy.failure_timeout_s
     coordinator.step(consensus.view(), policy)
-    consensus.lose()  # its change of the synchronous standbys, which have not reported
     clock.now_s += policy.failure_timeout_s + 0.01
     for name in ("pg2", "pg3"):
         coordinator.receive(SendReport(report(name)))
@@ -547,7 +546,7 @@ def test_nothing_is_handed_over_before_it_is_known_what_became_of_a_proposal(coo
     pass_by(coordinator, leads, clock, SUITED_S)
     leads.state = replace(leads.state, last_known=Position(2, 1))
     pass_by(coordinator, leads, clock, 3.0)
-    assert [type(command).__name__ for command in leads.commands] == ["NotePosition"]
+    assert [type(command).__name__ for command in leads.commands] == ["NoteProgress"]
     assert leads.changes == []
     leads.commit()
     pass_by(coordinator, leads, clock, SUITED_S + 0.5)

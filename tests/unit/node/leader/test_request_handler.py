@@ -5,9 +5,11 @@ import time
 from concurrent.futures import Future
 from dataclasses import replace
 from unittest.mock import ANY
+from uuid import uuid4
 
 import pytest
 
+from appliance.cluster.codec import decode_command
 from appliance.cluster.commands import RemoveMember, RevokeToken
 from appliance.cluster.records import AcceptedLoss, Config, JoinToken, Right
 from appliance.cluster.redaction import HIDDEN
@@ -51,6 +53,10 @@ class Deciding(Consensus):
     def revise_members(self, revise, limit_s):
         self.members = revise(self.members)
         return done(Applied(self.index))
+
+
+def requested(consensus):
+    return [decode_command(each.command.encode()) for each in consensus.commands]
 
 
 def everybody(*without):
@@ -144,7 +150,7 @@ def test_who_is_not_connected_is_not_waited_for(heard, monkeypatch, speed):
 
     answer = remove(consensus, heard)
 
-    assert (answer.outcome, *consensus.commands) == ("accepted", RemoveMember("pg3", ANY))
+    assert (answer.outcome, *requested(consensus)) == ("accepted", RemoveMember("pg3", ANY))
     speed("answer", time.monotonic() - began_s, HEAR_LIMIT_S / 2)
 
 
@@ -158,7 +164,7 @@ def test_one_that_was_ended_a_moment_ago_does_not_pass_for_alive(heard):
     answer = remove(consensus, heard)
 
     timer.join()
-    assert (answer.outcome, *consensus.commands) == ("accepted", RemoveMember("pg3", ANY))
+    assert (answer.outcome, *requested(consensus)) == ("accepted", RemoveMember("pg3", ANY))
 
 
 def test_who_is_connected_and_hangs_is_waited_for_in_bounds(heard, speed):
@@ -350,7 +356,7 @@ def test_a_position_that_nobody_tells_is_waited_for_in_bounds(heard, speed):
 
 
 def configure(consensus, patch, version=None, **options):
-    request = OperatorRequest("c1", "anna", Configure(patch, version), **options)
+    request = OperatorRequest(uuid4().hex, "anna", Configure(patch, version), **options)
     return RequestHandler(consensus, dict).handle(request)
 
 
@@ -428,7 +434,9 @@ PATCH = {"postgresql": {"parameters": {"work_mem": "1MB"}}}
 
 def set_parameters(consensus, *there, patch=PATCH):
     reports = {name: seen for name, seen in everybody().items() if name in there}
-    return RequestHandler(consensus, lambda: reports).handle(OperatorRequest("c1", "anna", Configure(patch), "tuning"))
+    return RequestHandler(consensus, lambda: reports).handle(
+        OperatorRequest(uuid4().hex, "anna", Configure(patch), "tuning")
+    )
 
 
 def test_what_postgresql_is_set_to_is_tried_by_every_member_that_is_there():
@@ -509,7 +517,7 @@ def test_what_can_run_programs_is_not_even_tried_for_who_is_no_admin(section):
     )
     assert handler.handle(replace(request, right=Right.OPERATE)).code == "access.right"
     assert consensus.asked == []
-    assert handler.handle(replace(request, wish=Configure(PATCH), right=Right.OPERATE)).outcome == "accepted"
+    assert handler.handle(replace(request, id="c2", wish=Configure(PATCH), right=Right.OPERATE)).outcome == "accepted"
     assert handler.handle(request).outcome == "accepted"
 
 
@@ -530,3 +538,13 @@ def test_permanent_slots_do_not_take_the_places_of_members():
 def test_a_document_that_was_read_without_its_secrets_is_not_written_back():
     patch = {"postgresql": {"pg_hba": [f"host all all all ldap ldapbindpasswd={HIDDEN}"]}}
     assert set_parameters(Asking(), "pg1", patch=patch).code == "config.invalid"
+
+
+def test_a_request_waits_for_the_oldest_format_and_changes_nothing_without_it(monkeypatch):
+    consensus = Deciding(state(format=5))
+    raising = threading.Timer(TOLD_AFTER_S, lambda: setattr(consensus, "state", state()))
+    with monkeypatch.context() as patch:
+        patch.setattr("appliance.node.leader.request_handler.FORMAT_LIMIT_S", 0.0)
+        assert (configure(consensus, {"ttl": "9s"}).code, consensus.commands) == ("format.ahead", [])
+    raising.start()
+    assert configure(consensus, {"ttl": "9s"}).outcome == "accepted"

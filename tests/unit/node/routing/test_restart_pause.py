@@ -11,8 +11,16 @@ from appliance.node.runtime.rpc import PauseForRestart, PausePooler, decode
 from tests.unit.api.building import TAKEN_S, published
 
 
+def with_poolers():
+    value = published("pg1")
+    reports = {
+        name: replace(seen, report=replace(seen.report, has_pooler=True)) for name, seen in value.reports.items()
+    }
+    return replace(value, reports=reports)
+
+
 def test_the_pause_comes_before_the_stop_and_ends_with_the_step(monkeypatch):
-    pooler, replica, config, idle = Mock(problem=""), Mock(), Mock(), published("pg1")
+    pooler, replica, config, idle = Mock(problem=""), Mock(), Mock(), with_poolers()
     for name, value in {"Pooler": lambda *_: pooler, "boottime_s": lambda: TAKEN_S, "PATIENCE_S": 0}.items():
         monkeypatch.setattr(router, name, value)
     config.name, epoch = "pg1", idle.state.epoch
@@ -36,7 +44,7 @@ def test_the_pause_comes_before_the_stop_and_ends_with_the_step(monkeypatch):
 
 
 def test_a_primary_that_shuts_down_alone_pauses_the_poolers_but_no_node_waits_for_its_successor(monkeypatch):
-    pooler, replica, config, idle = Mock(problem="", paused=True), Mock(), Mock(), published("pg1")
+    pooler, replica, config, idle = Mock(problem="", paused=True), Mock(), Mock(), with_poolers()
     monkeypatch.setattr(router, "Pooler", lambda *_: pooler)
     monkeypatch.setattr(router, "boottime_s", lambda: TAKEN_S)
     config.name, config.pgbouncer = "pg1", PgbouncerSection()

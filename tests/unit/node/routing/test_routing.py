@@ -7,19 +7,30 @@ import pytest
 from appliance.cluster.config import Policy
 from appliance.cluster.records import Phase
 from appliance.cluster.values import LeaseStatus
-from appliance.ha.model.observation import LeaseSeen
+from appliance.ha.model.observation import Backlog, Lag, LeaseSeen
 from appliance.ha.model.reports import ReportSeen
 from appliance.node.routing import targets
 from appliance.status.current import CurrentStatus
-from tests.unit.api.building import member, published, report, seen, state
+from tests.unit.api import building
+from tests.unit.api.building import member, report, seen, state
 from tests.unit.ha.building import operation
+
+CURRENT = Lag(Backlog(), Backlog(), stale_s=0.0)
+
+
+def published(me="pg1", **changes):
+    """Every standby has measured that it is current."""
+    value = building.published(me, **changes)
+    reports = {name: replace(each, report=replace(each.report, lag=CURRENT)) for name, each in value.reports.items()}
+    return replace(value, report=replace(value.report, lag=CURRENT), reports=reports)
+
 
 RENEWED = seen(published(), lease=LeaseSeen(4, Policy().lease_s))
 VIP = "10.0.0.9"
 
 
 def told(value, name, age_s=0.3, **changes):
-    said = replace(report(name, primary=name == "pg1"), **changes)
+    said = replace(report(name, primary=name == "pg1", lag=CURRENT), **changes)
     return replace(value, reports={**value.reports, name: ReportSeen(said, age_s)})
 
 

@@ -139,7 +139,7 @@ def test_what_no_version_takes_stops_nobody():
 
 
 def test_a_command_above_the_agreed_format_is_refused_by_who_knows_it_also_at_its_place_in_the_log():
-    early = f"format.ahead: Rename needs format {NEXT_FORMAT}, but the cluster uses 1"
+    early = f"format.ahead: Rename needs format {NEXT_FORMAT}, but the cluster uses {FORMAT}"
     assert NEW.objection(state(), encoded(Rename("shop2"))) == early
     assert NEW.apply(state(), encoded(Rename("shop2"))) == (state(), Verdict(early))
     assert NEW.objection(AGREED, encoded(Rename("shop2"))) is None
@@ -169,5 +169,5 @@ def test_what_another_version_could_not_read_does_not_enter_the_log():
 
 
 def test_a_dump_says_the_format_that_is_agreed_on_and_not_the_highest_known():
-    assert json.loads(NEW.dump(state()))["format"] == 1
+    assert json.loads(NEW.dump(state()))["format"] == FORMAT
     assert json.loads(NEW.dump(AGREED))["format"] == NEXT_FORMAT
