@@ -10,8 +10,8 @@ from appliance.api.patroni.documents import EMULATED_VERSION, failsafe_document,
 from appliance.cluster.records import Change, Phase
 from appliance.cluster.state import HISTORY_LIMIT, OPERATIONS_LIMIT, ClusterState
 from appliance.cluster.values import NodeRole
+from appliance.ha.model.disk.stalls import KEPT_DAYS, Stalls
 from appliance.ha.model.reports import ServerCertificateSeen
-from appliance.ha.model.stalls import KEPT_DAYS, Stalls
 from appliance.status.cluster import members_view
 from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls

@@ -26,7 +26,7 @@ from appliance.api.http.tls import Encryption
 from appliance.api.middleware import Middleware
 from appliance.cluster.addresses import parse_address
 from appliance.frozen import frozen
-from appliance.status.snapshot import Gateway
+from appliance.status.gateway import Gateway
 
 START_LIMIT_S = 10.0
 _BACKLOG = 256

@@ -16,8 +16,8 @@ from appliance.frozen import frozen
 from appliance.ha.election import outcome
 from appliance.ha.election.candidates import Candidate, Field, field
 from appliance.ha.election.fitness import faults
-from appliance.ha.model import storage
 from appliance.ha.model.checks import Check
+from appliance.ha.model.disk import storage
 from appliance.ha.model.reports import Report, ReportSeen
 
 CHANGES_SHOWN = 5

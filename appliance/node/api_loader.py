@@ -18,7 +18,7 @@ from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
 from appliance.node.runtime.pinned_sources import PinnedSources
 from appliance.status.audit import AuditRecord
-from appliance.status.snapshot import Gateway
+from appliance.status.gateway import Gateway
 
 if TYPE_CHECKING:
     from appliance.api.server import ApiServer

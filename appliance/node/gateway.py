@@ -14,6 +14,7 @@ from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.config.pg_parameters import refused_at_bootstrap
 from appliance.frozen import replace
+from appliance.ha.leader.operator_request import InviteRequest, OperatorAnswer, OperatorRequest
 from appliance.ha.model.reports import FRESH_S, loading_config
 from appliance.ha.model.requests import Bootstrap, Configure, Pause, Request, Resume, extra_wait_s
 from appliance.node.agent.failsafe import Failsafe
@@ -54,15 +55,7 @@ from appliance.status.audit import AskAudit, Audit
 from appliance.status.current import CurrentStatus
 from appliance.status.local_server import AskChecks, AskOverrides, AskServerLog, HostChecks
 from appliance.status.raft import RaftView
-from appliance.status.snapshot import (
-    HostCheck,
-    InviteRequest,
-    LogLine,
-    Logs,
-    NodeSnapshot,
-    OperatorAnswer,
-    OperatorRequest,
-)
+from appliance.status.snapshot import HostCheck, LogLine, Logs, NodeSnapshot
 from raft import Applied, ConnectionLost, PeerUnreachable, Replica, ReplicaError
 
 if TYPE_CHECKING:

@@ -24,6 +24,7 @@ from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
 from appliance.ha.agent import stop
 from appliance.ha.agent.stop import BLOCKED_S, checkpoint_first, is_checkpointed, why_kill
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
 from appliance.ha.model.actions import Decision, StopMode, StopPostgres
 from appliance.ha.model.activity import is_working, progresses
 from appliance.ha.model.observation import Observation
@@ -36,7 +37,6 @@ from appliance.node.runtime.clock import wall_time
 from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.local_state import NotesFile
 from appliance.node.runtime.systemd import notify
-from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 from raft import Replica
 
 ASK_LIMIT_S = 3.0

@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from appliance.cluster.values import NodeRole
-from appliance.ha.model.free_space import least_stored_bytes
-from appliance.ha.model.storage import places
+from appliance.ha.model.disk.free_space import least_stored_bytes
+from appliance.ha.model.disk.storage import places
 from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls
 from appliance.status.protections import protection_checks

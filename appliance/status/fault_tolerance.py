@@ -9,10 +9,10 @@ from appliance.frozen import replace
 from appliance.ha.election.candidates import successor
 from appliance.ha.election.eligibility import leader_candidates
 from appliance.ha.election.fitness import fit_check
+from appliance.ha.model.disk.slow_disk import has_slow_journal, why_slow
+from appliance.ha.model.disk.storage import is_able
 from appliance.ha.model.lag import replays_slowly
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.slow_disk import has_slow_journal, why_slow
-from appliance.ha.model.storage import is_able
 from appliance.status import durability
 from appliance.status.current import CurrentStatus
 from appliance.status.following import unreliable, useless_winners

@@ -9,9 +9,9 @@ from appliance.cluster.records import Operation
 from appliance.cluster.sites.values import FailedHandover
 from appliance.cluster.upgrade.values import Stage
 from appliance.frozen import frozen
-from appliance.ha.model.citus import GroupView, RebalanceJob
 from appliance.ha.model.declared import Failure
-from appliance.ha.model.pooled_clients import ClientCount
+from appliance.ha.model.linked.citus import GroupView, RebalanceJob
+from appliance.ha.model.pooling.pooled_clients import ClientCount
 
 
 @frozen

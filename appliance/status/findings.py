@@ -16,8 +16,8 @@ from appliance.cluster.values import Member, NodeRole
 from appliance.frozen import replace
 from appliance.ha.admission.restart import usable_hint
 from appliance.ha.election import clock_drift
-from appliance.ha.model import slow_disk, storage
 from appliance.ha.model.activity import Work, progresses
+from appliance.ha.model.disk import slow_disk, storage
 from appliance.ha.model.load import CONNECTION_CODES, UNCHECKED_CODE, Load
 from appliance.ha.model.reports import Report
 from appliance.status import commits, durability

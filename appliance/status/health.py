@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Literal
 
 from appliance.ha.election.fitness import faults
-from appliance.ha.model import storage
+from appliance.ha.model.disk import storage
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 

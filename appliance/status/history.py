@@ -7,7 +7,7 @@ from typing import Literal
 from appliance.cluster import old_texts
 from appliance.cluster.records import Change, HistoryEntry
 from appliance.frozen import frozen
-from appliance.ha.model.kept import Kept, KeptDirectory
+from appliance.ha.model.linked.kept import Kept, KeptDirectory
 from appliance.status.current import CurrentStatus
 from appliance.status.kept import kept_by_peer, kept_here
 

@@ -3,7 +3,7 @@
 from appliance.cluster.values import NodeRole
 from appliance.cluster.zones.members import members_in
 from appliance.ha.agent.sites import is_up
-from appliance.ha.model.kept import Kept, KeptDirectory
+from appliance.ha.model.linked.kept import Kept, KeptDirectory
 from appliance.status.current import CurrentStatus
 
 

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
+from appliance.ha.model.disk.storage import places
 from appliance.ha.model.lag import KEEPS_UP_S, LAG_LIMIT_S, PAUSED, describe_replay, replays_slowly
 from appliance.ha.model.observation import Lag
 from appliance.ha.model.reports import NOT_ARCHIVED_BYTES, Report
-from appliance.ha.model.storage import places
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 from appliance.words import size, span

@@ -1,26 +1,19 @@
-"""The interface between the node and its API: a status snapshot to read, and a gateway for requests.
+"""The status snapshot that the node publishes for its API.
 
 Health checks use only `NodeSnapshot`, so they never wait for SQL, Raft or a lock.
 """
 
 from collections.abc import Mapping
-from concurrent.futures import Future
 from dataclasses import field
-from typing import Literal, Protocol
+from typing import Literal
 
 from appliance.cluster.config import Policy
-from appliance.cluster.records import Right
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import NodeRole
 from appliance.frozen import frozen
-from appliance.ha.election.candidates import Prospect
-from appliance.ha.leader.operations import AnyRequest
-from appliance.ha.model.checks import Check
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.replicas import ReplicaRole
 from appliance.ha.model.reports import Report, ReportSeen
 from appliance.ha.model.waiting import ProgressClock
-from appliance.status.raft import RaftView
 
 
 @frozen
@@ -182,47 +175,6 @@ def is_primary(snapshot: NodeSnapshot) -> bool:
 
 
 @frozen
-class OperatorRequest:
-    """An operator request, as forwarded to the Raft leader."""
-
-    id: str
-    """operation id and idempotency key"""
-    requester: str
-    wish: AnyRequest
-    reason: str = ""
-    dry_run: bool = False
-    right: Right = Right.ADMIN
-    """the requester's scope"""
-    digest: str = ""
-    """of the request as the client gave it; empty from a node's own rules"""
-
-
-@frozen
-class InviteRequest:
-    """A request for a join token. The response carries the token in `message`."""
-
-    id: str
-    requester: str
-    member: str
-    role: NodeRole
-    valid_for_s: float
-
-
-@frozen
-class OperatorAnswer:
-    """The outcome. accepted: follow operation `id`; refused: nothing changed; unknown: it may still take effect."""
-
-    outcome: Literal["accepted", "refused", "unknown", "no_quorum"]
-    id: str = ""
-    code: str = ""
-    message: str = ""
-    hint: str = ""
-    checks: tuple[Check, ...] = ()
-    prospect: Prospect | None = None
-    """of a failover that may lose data"""
-
-
-@frozen
 class LogLine:
     """One log line of a node process."""
 
@@ -252,44 +204,6 @@ class HostCheck:
     remedy: str
     advice: bool = False
     """a failure of this check is advice, not a problem"""
-
-
-class Gateway(Protocol):
-    """The node's interface for the API."""
-
-    def published(self) -> NodeSnapshot: ...
-
-    def submit(self, request: OperatorRequest | InviteRequest, limit_s: float) -> Future[OperatorAnswer]:
-        """Forward a request to the Raft leader. The future always completes within about `limit_s`."""
-        ...
-
-    def logs(self, after: str, limit_s: float) -> Future[Logs]:
-        """Collect the log lines later than `after` that the members still have in memory."""
-        ...
-
-    def fetch(self, member: str, question: object, limit_s: float) -> Future[bytes]:
-        """Ask a member a feature's question whose answer is plain bytes. The future fails if there is no answer."""
-        ...
-
-    def catch_up(self, limit_s: float) -> Future[str]:
-        """Wait until this node has applied everything committed before the call. Yields "" or the failure reason."""
-        ...
-
-    def raft(self) -> RaftView:
-        """Return this node's current Raft state without blocking."""
-        ...
-
-    def own_metrics(self) -> str:
-        """Return the cached results of the custom SQL metrics in Prometheus format. Runs no query."""
-        ...
-
-    def host(self) -> tuple[HostCheck, ...]:
-        """Check this node's host. Reads kernel files, and may wait one second for other hosts."""
-        ...
-
-    def now_s(self) -> float:
-        """Return CLOCK_BOOTTIME."""
-        ...
 
 
 SEVERITIES = ("stale", "critical", "degraded", "advice")

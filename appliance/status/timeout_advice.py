@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from appliance.cluster.config import RENEW_LIMIT_S, Policy, stored_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.sites.policy import LEAST_TTLS
-from appliance.ha.model.stalls import KEPT_DAYS
+from appliance.ha.model.disk.stalls import KEPT_DAYS
 from appliance.status.current import CurrentStatus
 
 MARGIN = 1.5

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from appliance.cluster.values import NodeRole
 from appliance.config.sections import NO_WATCHDOG
-from appliance.ha.model.links import UNLINKED
+from appliance.ha.model.linked.links import UNLINKED
 from appliance.node.agent.decision_log import DecisionLog
 from appliance.node.agent.executor import Executor
 from appliance.node.agent.failsafe import Failsafe

@@ -7,8 +7,8 @@ from appliance.cluster.joint.commands import BeginJoint
 from appliance.cluster.state import FORMAT
 from appliance.frozen import replace
 from appliance.ha.leader.operations import spec_of
-from appliance.ha.model.link_messages import JOINT
-from appliance.ha.model.links import LinkSeen
+from appliance.ha.model.linked.link_messages import JOINT
+from appliance.ha.model.linked.links import LinkSeen
 from tests.unit.cluster import citus, sites, standbys
 from tests.unit.cluster.backups import enabled
 from tests.unit.ha.test_conflicts import CASES, healthy

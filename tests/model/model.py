@@ -51,7 +51,7 @@ from appliance.ha.model.actions import (
     StartStandby,
     StopPostgres,
 )
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import (
     NO_PROGRESS,
     DirectorySeen,

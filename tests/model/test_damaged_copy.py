@@ -9,7 +9,7 @@ from appliance.cluster.records import OperationKind
 from appliance.frozen import replace
 from appliance.ha.agent import damaged_copy, startup
 from appliance.ha.model.actions import Clone, NoteNeedsClone, RenewIncarnation
-from appliance.ha.model.damage import DAMAGED_PAGES
+from appliance.ha.model.disk.damage import DAMAGED_PAGES
 from tests.model.check import Checks
 from tests.model.clauses import ONE
 from tests.model.model import Model, with_node

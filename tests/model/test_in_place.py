@@ -6,8 +6,8 @@ from appliance.cluster.values import Position
 from appliance.frozen import replace
 from appliance.ha.agent import replacement
 from appliance.ha.model.actions import Clone
-from appliance.ha.model.copies import sound_members
-from appliance.ha.model.rebuild import RebuildSeen
+from appliance.ha.model.disk.copies import sound_members
+from appliance.ha.model.disk.rebuild import RebuildSeen
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.timeline_position import Standing
 from tests.model.model import Model, with_node

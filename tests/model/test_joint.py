@@ -14,7 +14,7 @@ from appliance.cluster.records import Phase
 from appliance.cluster.upgrade.commands import FailUpgrade
 from appliance.frozen import replace
 from appliance.ha.leader.joint import advance_joint
-from appliance.ha.model.links import Linked, LinkSeen
+from appliance.ha.model.linked.links import Linked, LinkSeen
 from appliance.ha.model.reports import LeaderSeen
 from appliance.ha.model.situation import Situation
 from tests.unit.cluster import joints

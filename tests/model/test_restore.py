@@ -19,7 +19,7 @@ from appliance.cluster.commands import (
 from appliance.cluster.records import Config, OperationKind, Order, Phase
 from appliance.cluster.values import Position
 from appliance.ha.leader import restore as leader
-from appliance.ha.model.restore_actions import InstallRestored
+from appliance.ha.model.backup.restore_actions import InstallRestored
 from tests.model.check import Checks
 from tests.model.clauses import BOTH
 from tests.model.model import Model, spend, with_node

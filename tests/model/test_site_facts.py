@@ -16,7 +16,7 @@ from appliance.ha.agent.startup import automatic_loss, rebuild
 from appliance.ha.leader.plan import plan
 from appliance.ha.leader.sites import steps as leader_steps
 from appliance.ha.model.actions import Rewind
-from appliance.ha.model.links import Progress
+from appliance.ha.model.linked.links import Progress
 from tests.model.sites import search
 from tests.unit.cluster.building import LSN, contested, vacant, vote
 from tests.unit.cluster.standbys import ANCESTORS

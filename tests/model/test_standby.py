@@ -12,7 +12,7 @@ from appliance.ha.model.actions import (
     MendRoles,
     StartStandby,
 )
-from appliance.ha.model.source import SourceReport, SourceSeen
+from appliance.ha.model.linked.source import SourceReport, SourceSeen
 from tests.model.check import Checks, has
 from tests.model.clauses import BOTH
 from tests.model.model import Model, spend

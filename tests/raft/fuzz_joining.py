@@ -13,6 +13,7 @@ import time
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from appliance.cluster.values import NodeRole
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
 from appliance.ha.model.requests import Bootstrap
 from appliance.node.membership import join_token
 from appliance.node.membership.join_token import JoinTicket, JoinTicketError
@@ -30,7 +31,6 @@ from appliance.node.runtime.rpc import (
     ReportAnswer,
     encode,
 )
-from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 from raft import certificates
 from raft.certificates import CertificateError, Subject
 from tests.raft.fuzz import FindingError, main, resident_bytes

@@ -16,12 +16,12 @@ from appliance.cluster.commands import RaiseFormat
 from appliance.cluster.state import FORMAT
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
+from appliance.ha.leader.operator_request import InviteRequest
 from appliance.node.membership.join_server import JoinError, JoinServer
 from appliance.node.membership.join_token import decode
 from appliance.node.runtime.rpc import Admit, AskIndex, Certify, IndexAnswer, Join, encode
 from appliance.node.runtime.rpc import decode as decode_message
 from appliance.node.runtime.state_machine import ClusterMachine
-from appliance.status.snapshot import InviteRequest
 from raft import Replica, ReplicaConfig, Tls, certificates, joining
 from raft.certificates import key_digest
 from tests.harness.places import free_ports

@@ -15,11 +15,13 @@ from appliance.cluster.receipts import is_known
 from appliance.cluster.records import Operation, Right
 from appliance.frozen import replace
 from appliance.ha.leader.operations import spec_of
+from appliance.ha.leader.operator_request import InviteRequest, OperatorAnswer, OperatorRequest
+from appliance.ha.leader.repeats import REPEATED, Repeats
 from appliance.ha.model.requests import Configure, extra_wait_s
 from appliance.status.cluster import ClusterView, cluster_view
 from appliance.status.features import FeatureCalls
-from appliance.status.repeats import REPEATED, Repeats
-from appliance.status.snapshot import Gateway, InviteRequest, Logs, NodeSnapshot, OperatorAnswer, OperatorRequest
+from appliance.status.gateway import Gateway
+from appliance.status.snapshot import Logs, NodeSnapshot
 
 KEY_PATTERN = r"^[A-Za-z0-9._:-]{1,128}$"
 SUBMIT_LIMIT_S = 5.0

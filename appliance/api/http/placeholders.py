@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from appliance.cluster.records import Config
 from appliance.cluster.redaction import HIDDEN, hidden_message, hidden_values, restored
 from appliance.frozen import replace
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.requests import Configure
-from appliance.status.snapshot import OperatorAnswer
 
 
 def with_real_values(wish: Configure, held: Config) -> Configure:

@@ -18,7 +18,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import vouchers
 from appliance.cluster.values import Member, NodeRole, Scalar
 from appliance.cluster.zones.members import zone_of
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.reports import ReportSeen
 from appliance.status.cluster import UNKNOWN, hidden_pending, member_state
 from appliance.status.current import CurrentStatus

@@ -20,6 +20,8 @@ from appliance.cluster.spelling import truth
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.idempotency import digest_of
 from appliance.ha.leader.operations import spec_of
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
+from appliance.ha.leader.repeats import MISMATCH, REPEATED
 from appliance.ha.model.requests import (
     Cancel,
     Configure,
@@ -33,8 +35,6 @@ from appliance.ha.model.requests import (
 )
 from appliance.input import InputError
 from appliance.input.times import TIME_RANGE, is_possible
-from appliance.status.repeats import MISMATCH, REPEATED
-from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 
 RESULT_LIMIT_S = 20.0
 """Patroni's 2 x max(10, loop_wait)."""

@@ -30,9 +30,9 @@ from appliance.api.v1.submission import accepted, responses
 from appliance.cluster.config_input import unwrapped
 from appliance.cluster.records import Right
 from appliance.frozen import replace
+from appliance.ha.leader.operator_request import InviteRequest
+from appliance.ha.leader.repeats import REPEATED
 from appliance.ha.model import requests
-from appliance.status.repeats import REPEATED
-from appliance.status.snapshot import InviteRequest
 
 _BOOTSTRAPPED = responses(
     (200, Bootstrapping | DryRun, "The primary accepted writes within `wait`, or a dry run passed all checks."),

@@ -17,8 +17,8 @@ from appliance.cluster.redaction import hidden_setting
 from appliance.cluster.spelling import duration_text
 from appliance.frozen import frozen, replace
 from appliance.ha.admission.idempotency import digest_of
+from appliance.ha.leader.operator_request import OperatorRequest
 from appliance.ha.model import requests
-from appliance.status.snapshot import OperatorRequest
 
 WAIT_LIMIT_S = 300.0
 TOKEN = Depends(HTTPBearer(auto_error=False))

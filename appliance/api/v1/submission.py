@@ -9,9 +9,9 @@ from appliance.api.http.problem import Problem, ProblemError, problem
 from appliance.api.v1.dependencies import Submission, answer
 from appliance.api.v1.schemas import DryRun
 from appliance.cluster.records import Operation, OperationKind, Phase
+from appliance.ha.leader.operator_request import InviteRequest, OperatorAnswer, OperatorRequest
+from appliance.ha.leader.repeats import MISMATCH, REPEATED
 from appliance.ha.model import requests
-from appliance.status.repeats import MISMATCH, REPEATED
-from appliance.status.snapshot import InviteRequest, OperatorAnswer, OperatorRequest
 
 _REFUSALS = (
     (401, Problem, "Authentication failed. Send a valid token, or use the unix socket."),

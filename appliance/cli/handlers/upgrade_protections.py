@@ -15,7 +15,7 @@ from appliance.config.model import NodeConfig
 from appliance.frozen import frozen
 from appliance.ha.model import protections
 from appliance.ha.model.checks import Check, not_verified
-from appliance.ha.model.pooler_rules import pooler_rules
+from appliance.ha.model.pooling.pooler_rules import pooler_rules
 from appliance.ha.model.protections import PROTECTIONS, SAFE_DEFAULTS_SINCE, Subject
 from appliance.node.diagnostics.local_host import local_host
 from appliance.node.routing.console import ADMIN, Console, Row

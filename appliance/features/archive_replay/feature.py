@@ -7,6 +7,6 @@ FEATURE = Feature(
     "archive_replay",
     service=".service:ArchiveReplayService",
     active=lambda _config, snapshot, _: running_replay(snapshot.state),
-    questions=("appliance.ha.model.archive_search:SearchArchive",),
-    answers=("appliance.ha.model.archive_search:ArchiveSearched",),
+    questions=("appliance.ha.model.backup.archive_search:SearchArchive",),
+    answers=("appliance.ha.model.backup.archive_search:ArchiveSearched",),
 )

@@ -10,7 +10,7 @@ from appliance.cluster.archive_replay.values import ArchiveEnd, ArchiveReplay
 from appliance.cluster.values import Position
 from appliance.features.archive_replay.stall import ReplayStall
 from appliance.frozen import replace
-from appliance.ha.model.archive_search import SEARCH_LIMIT_S, ArchiveSearched, SearchArchive, stalled_result
+from appliance.ha.model.backup.archive_search import SEARCH_LIMIT_S, ArchiveSearched, SearchArchive, stalled_result
 from appliance.ha.model.reports import Report
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
 from appliance.node.instance import archive_search

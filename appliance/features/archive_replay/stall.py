@@ -2,7 +2,7 @@
 
 from appliance.cluster.archive_replay.values import ArchiveReplay
 from appliance.ha.model.activity import Activity, Work
-from appliance.ha.model.archive_search import REPLAY_STALL_S, RETRY_S
+from appliance.ha.model.backup.archive_search import REPLAY_STALL_S, RETRY_S
 from appliance.ha.model.reports import Report
 
 

@@ -37,7 +37,7 @@ FEATURE = Feature(
         or (request.kind in {"bootstrap", "reinit"} and request.reads_repository)
         or (request.kind == "config" and request.document(state.config.document).get("backup"))
     ),
-    handlers={"appliance.ha.model.restore_actions": ".runtime.handlers:HANDLERS"},
+    handlers={"appliance.ha.model.backup.restore_actions": ".runtime.handlers:HANDLERS"},
     routes=".routes:router",
     commands={"backup": ".commands:app", "restore": ".commands:restore"},
     help_group="Backup and recovery",

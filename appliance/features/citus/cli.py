@@ -13,7 +13,7 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, emit, say
 from appliance.cli.term.progress import waiting
 from appliance.features.citus.text import group_table, job_line
-from appliance.ha.model.citus import JOB_ENDED
+from appliance.ha.model.linked.citus import JOB_ENDED
 from appliance.words import escaped
 
 _REQUEST_LIMIT_S = 7 * 86400.0

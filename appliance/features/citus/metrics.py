@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 from appliance.api.http.prometheus import Page
 from appliance.cluster.citus.values import COORDINATOR
-from appliance.ha.model.citus import GroupView
+from appliance.ha.model.linked.citus import GroupView
 from appliance.status.cluster import cluster_view
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import CitusView

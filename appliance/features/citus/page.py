@@ -3,7 +3,7 @@
 from appliance.api.page.panels import CitusShown, GroupFact, GroupShown, RebalanceShown
 from appliance.cluster.citus.values import COORDINATOR
 from appliance.features.citus.status import PREPARED_LIMIT_S
-from appliance.ha.model.citus import GroupMember, GroupView, RebalanceJob
+from appliance.ha.model.linked.citus import GroupMember, GroupView, RebalanceJob
 from appliance.status.feature_views import CitusView
 from appliance.status.findings import Verdict
 from appliance.words import span

@@ -18,7 +18,7 @@ from appliance.cluster.links.values import Card
 from appliance.cluster.refusal import Refusal
 from appliance.features.citus.rules.rows import cards_of, registration, wanted_of
 from appliance.frozen import replace
-from appliance.ha.model.citus import CitusReport, GroupMember, GroupView, NodeRow
+from appliance.ha.model.linked.citus import CitusReport, GroupMember, GroupView, NodeRow
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import CitusView
 from appliance.status.snapshot import Finding

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from appliance.cli.client.api import Document
 from appliance.cli.term.output import Table
-from appliance.ha.model.citus import JOB_ENDED
+from appliance.ha.model.linked.citus import JOB_ENDED
 
 
 def group_table(citus: Document) -> Table:

@@ -8,7 +8,7 @@ from appliance.cluster.integrity.values import Scope
 from appliance.cluster.records import OperationKind, Order
 from appliance.features.integrity.feature import scheduled_s
 from appliance.ha.election.fitness import faults
-from appliance.ha.model.damage import NOTICED
+from appliance.ha.model.disk.damage import NOTICED
 from appliance.status.snapshot import NodeSnapshot
 
 _DAY_S = 86400

@@ -14,6 +14,7 @@ from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.features.integrity.messages import AskPosition, PageAnswer, Question, SealPages
 from appliance.features.integrity.rules import RepairPages
+from appliance.ha.leader.operator_request import OperatorRequest
 from appliance.ha.model.observation import JobSeen
 from appliance.ha.model.requests import request_of
 from appliance.node.features.service import IsCurrent
@@ -21,7 +22,6 @@ from appliance.node.runtime.clock import wall_s, wall_time
 from appliance.node.runtime.cluster_access import Applied, ClusterAccess, Unanswered
 from appliance.postgres.jobs.progress import ByteCount
 from appliance.postgres.util.errors import PostgresError
-from appliance.status.snapshot import OperatorRequest
 
 PATIENCE_S = 30.0
 """for a member whose node process or PostgreSQL restarts"""

@@ -11,8 +11,8 @@ from appliance.features.link.server import is_old
 from appliance.features.link.token import Ticket
 from appliance.features.link.wire import OPEN_LIMIT_S, Connection, DeclinedError, Identity
 from appliance.frozen import replace
-from appliance.ha.model.link_messages import Answer, Watch
-from appliance.ha.model.links import LinkSeen
+from appliance.ha.model.linked.link_messages import Answer, Watch
+from appliance.ha.model.linked.links import LinkSeen
 from appliance.node.runtime.clock import boottime_s
 
 WATCH_S = 1.0

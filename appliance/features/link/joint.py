@@ -16,13 +16,13 @@ from appliance.frozen import replace
 from appliance.ha.admission.idempotency import with_request
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.leader.operations import spec_of
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
 from appliance.ha.model.checks import Check
 from appliance.ha.model.requests import REPOSITORY_WAIT_S, Request
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime
 from appliance.node.leader.coordinator import PROPOSE_LIMIT_S
 from appliance.node.runtime.cluster_access import Refused
 from appliance.postgres.util.stall import Stall
-from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 
 KINDS = ("restore", "upgrade")
 """Their requests have the field `share` and the method `for_peer`."""

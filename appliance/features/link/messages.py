@@ -8,9 +8,9 @@ from typing import Any
 from appliance.cluster.json_values import from_json, to_json
 from appliance.cluster.links.values import Card
 from appliance.frozen import frozen
-from appliance.ha.model.citus import HoldSeen
-from appliance.ha.model.link_messages import Answer, Watch
-from appliance.status.snapshot import OperatorAnswer, OperatorRequest
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
+from appliance.ha.model.linked.citus import HoldSeen
+from appliance.ha.model.linked.link_messages import Answer, Watch
 
 VERSION = 1
 """Raised only for a change that an older peer would misread. A release also speaks the version before its own."""

@@ -24,7 +24,7 @@ from appliance.features.router.messages import PROTOCOL as ROUTER_PROTOCOL
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check
-from appliance.ha.model.link_messages import JOINT, Answer, Watch
+from appliance.ha.model.linked.link_messages import JOINT, Answer, Watch
 from appliance.ha.model.requests import Request
 from appliance.ha.model.waiting import ProgressClock
 from appliance.node.features.service import Job, LinkConnection, Node, Runtime, Service

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from appliance.cluster.addresses import parse_address
 from appliance.cluster.citus.groups import is_removed
 from appliance.cluster.links.values import Addresses, Link
-from appliance.ha.model.links import LinkSeen
+from appliance.ha.model.linked.links import LinkSeen
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import LinkView, PeerMember
 from appliance.status.snapshot import Finding

@@ -25,7 +25,7 @@ from appliance.features.router.rules.admission import InviteRouter, RevokeRouter
 from appliance.features.router.token import Token
 from appliance.features.sessions.clients import of_cluster
 from appliance.frozen import frozen, replace
-from appliance.ha.model.pooled_clients import PooledClients
+from appliance.ha.model.pooling.pooled_clients import PooledClients
 from appliance.node.runtime.clock import boottime_s
 from appliance.status.current import CurrentStatus
 from appliance.words import iso_time

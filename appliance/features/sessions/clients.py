@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
 from appliance.features.sessions.counts import bounded, by_group
-from appliance.ha.model.pooled_clients import ClientCount, PooledClients
+from appliance.ha.model.pooling.pooled_clients import ClientCount, PooledClients
 from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 from appliance.words import counted

@@ -3,7 +3,7 @@
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 
-from appliance.ha.model.pooled_clients import ClientCount
+from appliance.ha.model.pooling.pooled_clients import ClientCount
 from appliance.postgres.client.session_clients import Group
 
 MOST_GROUPS = 20

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from appliance.features.sessions import counts
 from appliance.frozen import replace
-from appliance.ha.model.pooled_clients import POOL_FULL, ClientCount, PooledClients
+from appliance.ha.model.pooling.pooled_clients import POOL_FULL, ClientCount, PooledClients
 from appliance.ha.model.reports import Report
 from appliance.node.features.service import Job, Node, Runtime, Service
 from appliance.node.runtime.clock import boottime_s

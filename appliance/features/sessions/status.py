@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 
 from appliance.features.sessions.clients import of_cluster
 from appliance.ha.model.commit_wait import BUILD, HINT
+from appliance.ha.model.pooling.session_protection import members_need_module
 from appliance.ha.model.reports import Report
-from appliance.ha.model.session_protection import members_need_module
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import PooledSessionsView
 from appliance.status.snapshot import Finding

@@ -7,8 +7,8 @@ from appliance.cluster.sites.roles import follows
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.election.eligibility import leader_candidates
-from appliance.ha.model.link_messages import SETTINGS, Answer, Watch
-from appliance.ha.model.links import SiteSlots
+from appliance.ha.model.linked.link_messages import SETTINGS, Answer, Watch
+from appliance.ha.model.linked.links import SiteSlots
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.slots.sites import MOST_SLOTS

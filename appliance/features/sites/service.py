@@ -23,10 +23,11 @@ from appliance.features.sites import facts
 from appliance.features.sites.passwords import PasswordFetch
 from appliance.features.sites.rules.admission import SiteSwitchover
 from appliance.frozen import replace
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
 from appliance.ha.leader.sites.progress import progress_of
 from appliance.ha.leader.sites.takeover import takes_over, unable
-from appliance.ha.model.link_messages import Answer, Watch
-from appliance.ha.model.links import DOWN_S
+from appliance.ha.model.linked.link_messages import Answer, Watch
+from appliance.ha.model.linked.links import DOWN_S
 from appliance.ha.model.observation import Alert
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
 from appliance.node.features.transfer import read_piece
@@ -37,7 +38,7 @@ from appliance.postgres.jobs.upgrade_directory import WorkDirectory
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.current import CurrentStatus
 from appliance.status.kept import kept_here
-from appliance.status.snapshot import NodeSnapshot, OperatorAnswer, OperatorRequest
+from appliance.status.snapshot import NodeSnapshot
 
 _PIECE_BYTES = 180 << 10
 """In base64, it fits into a message."""

@@ -13,7 +13,7 @@ from appliance.ha.agent.sites import heard_card, is_up, unconfirmed
 from appliance.ha.election.other_site import reached_primary
 from appliance.ha.leader.sites.progress import lacking_bytes, progress_of
 from appliance.ha.leader.sites.takeover import not_agreed, unable
-from appliance.ha.model.links import Progress
+from appliance.ha.model.linked.links import Progress
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import FailoverView, SiteView
 from appliance.status.snapshot import Finding

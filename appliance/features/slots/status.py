@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from appliance.cluster.names import slot_name
-from appliance.ha.model.archiving import ARCHIVE_SLOT
-from appliance.ha.model.links import SITE_SLOT
+from appliance.ha.model.backup.archiving import ARCHIVE_SLOT
+from appliance.ha.model.linked.links import SITE_SLOT
 from appliance.ha.slots.physical import owners
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import SlotView

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from appliance.cluster.standby.values import StandbyStage
-from appliance.ha.model.source import ACCEPT_LOSS
+from appliance.ha.model.linked.source import ACCEPT_LOSS
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import Receiving, StandbyView
 from appliance.status.snapshot import Finding

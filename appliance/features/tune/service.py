@@ -7,7 +7,7 @@ from appliance.cluster.json_values import to_json
 from appliance.features.tune import host, server
 from appliance.features.tune.rules.proposal import AskHost, Survey
 from appliance.frozen import replace
-from appliance.ha.model.storage import hangs
+from appliance.ha.model.disk.storage import hangs
 from appliance.node.features.service import Service
 from appliance.postgres.client.database import Database
 from appliance.postgres.config.check_values import refused_values

@@ -8,7 +8,7 @@ from appliance.cluster.links.values import LinkKind
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.sites.roles import link_of
 from appliance.ha.agent.sites import is_up
-from appliance.ha.model.kept import Kept, KeptDirectory
+from appliance.ha.model.linked.kept import Kept, KeptDirectory
 from appliance.status.current import CurrentStatus
 from appliance.status.feature_views import LostView, PeerLostView
 from appliance.status.kept import kept_by_peer, kept_here

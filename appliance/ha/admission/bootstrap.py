@@ -14,7 +14,7 @@ from appliance.ha.admission.protections import new_cluster_checks, starts_alone
 from appliance.ha.admission.spec import Peers, RequestContext
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 
 

@@ -10,7 +10,7 @@ from appliance.cluster.joint.values import SETTLED, Joint, JointKind, Standing
 from appliance.frozen import frozen
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check
-from appliance.ha.model.link_messages import JOINT
+from appliance.ha.model.linked.link_messages import JOINT
 
 
 @frozen

@@ -14,13 +14,13 @@ from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import acceptance_checks, stopped_check, switchover_winner
 from appliance.ha.election.eligibility import confirmed_check, failover_checks, switchover_checks
 from appliance.ha.model import conflicts, requests
-from appliance.ha.model.archive_search import archive_checks, skip_check
+from appliance.ha.model.backup.archive_search import archive_checks, skip_check
 from appliance.ha.model.checks import Check, refusal
 from appliance.ha.model.conflicts import Conflicts
+from appliance.ha.model.disk.storage import has_lossless_successor
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.model.situation import Situation
-from appliance.ha.model.storage import has_lossless_successor
-from appliance.ha.model.write_stop import estimate_of, stop_check, with_enforcement
+from appliance.ha.model.stopping.write_stop import estimate_of, stop_check, with_enforcement
 
 _Known = RequestContext | Situation
 

@@ -22,12 +22,12 @@ from appliance.ha.election.eligibility import initialised_check, reachable, unkn
 from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import Check
 from appliance.ha.model.conflicts import Conflicts, Outcome
-from appliance.ha.model.copies import restorable, sound_members, too_few_copies, why_needed
-from appliance.ha.model.free_space import least_stored_bytes, spare_after_copy
+from appliance.ha.model.disk.copies import restorable, sound_members, too_few_copies, why_needed
+from appliance.ha.model.disk.free_space import least_stored_bytes, spare_after_copy
+from appliance.ha.model.disk.storage import has_lossless_successor
 from appliance.ha.model.observation import Pending
 from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config, loading_config
-from appliance.ha.model.storage import has_lossless_successor
-from appliance.ha.model.write_stop import estimate_of, stop_check, with_enforcement
+from appliance.ha.model.stopping.write_stop import estimate_of, stop_check, with_enforcement
 from appliance.words import size
 
 _NOT_LESS_THAN_PRIMARY = frozenset(

@@ -15,7 +15,7 @@ from appliance.frozen import frozen, replace
 from appliance.ha.election.candidates import Prospect
 from appliance.ha.model.checks import Check, first_failed
 from appliance.ha.model.conflicts import Conflicts
-from appliance.ha.model.links import UNLINKED, Linked
+from appliance.ha.model.linked.links import UNLINKED, Linked
 from appliance.ha.model.replicas import Replicas
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.requests import Failover, R

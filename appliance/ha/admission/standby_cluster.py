@@ -8,8 +8,8 @@ from appliance.cluster.slots.lost import SLOTS_LOST
 from appliance.cluster.standby.values import StandbyStage
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check
+from appliance.ha.model.linked.source import ACCEPT_LOSS, SourceReport
 from appliance.ha.model.reports import FRESH_S, Report
-from appliance.ha.model.source import ACCEPT_LOSS, SourceReport
 
 
 def leader_report(context: RequestContext) -> Report | None:

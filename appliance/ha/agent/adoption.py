@@ -25,8 +25,8 @@ from appliance.ha.model.adoption_actions import (
     StopServer,
     StreamWithoutSlot,
 )
-from appliance.ha.model.archiving import ARCHIVE_SLOT
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.backup.archiving import ARCHIVE_SLOT
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import behind, holds_lease, may_resume, me
 from appliance.ha.slots.actions import CreateSlots, DropSlots

@@ -6,9 +6,9 @@ from appliance.cluster.state import ClusterState
 from appliance.ha.agent import remedies
 from appliance.ha.agent.adoption import is_foreign
 from appliance.ha.model.activity import STALL_LIMIT_S, Work, progresses
+from appliance.ha.model.disk.rebuild import Way
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.predicates import crash_loop, foreign_directory, may_resume, orphaned_wal, owns_directory
-from appliance.ha.model.rebuild import Way
 
 
 def alerts(state: ClusterState, seen: Observation) -> tuple[Alert, ...]:

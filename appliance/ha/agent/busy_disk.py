@@ -23,10 +23,10 @@ from appliance.ha.model.actions import (
     StartPrimary,
     StartStandby,
 )
+from appliance.ha.model.disk.slow_disk import state_wait_s, wal_wait_s
+from appliance.ha.model.disk.storage import WRITE_PATIENCE_S, may_hang, why_stalled, with_queueing
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import may_resume
-from appliance.ha.model.slow_disk import state_wait_s, wal_wait_s
-from appliance.ha.model.storage import WRITE_PATIENCE_S, may_hang, why_stalled, with_queueing
 
 _VOTING_S = 1.0
 """A vote that takes longer may need a repair of the files in the data directory."""

@@ -5,11 +5,11 @@ from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.model.actions import Action, Clone, Decision, NoteFetching, RenewIncarnation
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.backup.restore_actions import RestoreStandby
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.rebuild import Way
 from appliance.ha.model.observation import Notes, Observation
 from appliance.ha.model.predicates import needs_rebuild, same_cluster
-from appliance.ha.model.rebuild import Way
-from appliance.ha.model.restore_actions import RestoreStandby
 
 
 def marked(notes: Notes, state: ClusterState, seen: Observation, *, needed: bool) -> Notes:

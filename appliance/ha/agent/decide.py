@@ -57,7 +57,7 @@ from appliance.ha.model.actions import (
     Pledge,
     Propose,
 )
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import (
     behind,

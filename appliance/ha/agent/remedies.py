@@ -11,10 +11,10 @@ from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
 from appliance.ha.model.actions import Action, Clone, Decision, Rewind, StopPostgres
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.backup.restore_actions import RestoreStandby
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.remedies import Remedy
-from appliance.ha.model.restore_actions import RestoreStandby
 
 _SEE_LOG = "see `appliance logs --postgres`"
 ATTEMPTS = {Remedy.REWIND: 1, Remedy.RESTORE: 1, Remedy.CLONE: 3, Remedy.RESTART: 2, Remedy.DISCARD: 2}

@@ -8,14 +8,14 @@ from appliance.cluster.timelines import descent, parted_at
 from appliance.cluster.values import Position
 from appliance.ha.agent.remedies import is_exhausted
 from appliance.ha.model.actions import AnswerJob, Clone, Decision
-from appliance.ha.model.copies import restorable, too_few_copies, why_needed
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.backup.restore_actions import RestoreStandby
+from appliance.ha.model.disk.copies import restorable, too_few_copies, why_needed
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.rebuild import RebuildSeen, Way
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import promoted_by_hand
-from appliance.ha.model.rebuild import RebuildSeen, Way
 from appliance.ha.model.remedies import Remedy
 from appliance.ha.model.requests import Reinit, request_of
-from appliance.ha.model.restore_actions import RestoreStandby
 from appliance.ha.model.timeline_position import Standing, standing
 
 RESTORES_BEFORE_CLONE = 3

@@ -8,10 +8,10 @@ from appliance.ha.agent.fencing import release_after_stop
 from appliance.ha.agent.startup import keeps_present
 from appliance.ha.agent.stop import checkpoint_first, stop, stop_after_checkpoints
 from appliance.ha.model.actions import Decision, NoteNeedsClone
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.backup.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import appointed, me
-from appliance.ha.model.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
 
 
 def stop_for_restore(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

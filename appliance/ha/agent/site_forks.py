@@ -10,7 +10,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent
 from appliance.cluster.values import Position
 from appliance.cluster.zones.values import ZoneLoss
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import wal_standing
 from appliance.ha.model.timeline_position import Standing

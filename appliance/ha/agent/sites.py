@@ -10,7 +10,7 @@ from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
 from appliance.ha.model.actions import Decision, NoteFenced, StopMode, StopPostgres
-from appliance.ha.model.links import Linked, SiteReport
+from appliance.ha.model.linked.links import Linked, SiteReport
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume, needs_rebuild
 

@@ -30,7 +30,8 @@ from appliance.ha.model.actions import (
     StartPrimary,
     StartStandby,
 )
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.storage import is_full, least_room
 from appliance.ha.model.observation import JobSeen, Observation
 from appliance.ha.model.predicates import (
     FAILOVER_S,
@@ -51,7 +52,6 @@ from appliance.ha.model.predicates import (
 )
 from appliance.ha.model.remedies import Remedy
 from appliance.ha.model.reports import Copying
-from appliance.ha.model.storage import is_full, least_room
 from appliance.ha.model.timeline_position import Standing, switch_point
 
 _RETRY_S = {"clone": 5.0, "rewind": 1.0}

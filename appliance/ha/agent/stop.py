@@ -15,11 +15,11 @@ from appliance.cluster.values import Position
 from appliance.frozen import replace
 from appliance.ha.model.actions import Checkpoint, Decision, EndSessions, NoteFenced, StopMode, StopPostgres
 from appliance.ha.model.activity import STALL_LIMIT_S, Activity, Work, describe_sessions, progresses
+from appliance.ha.model.disk.slow_disk import why_slow
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume, wait_after_failed_checkpoint
 from appliance.ha.model.reports import FRESH_S, ReportSeen
-from appliance.ha.model.slow_disk import why_slow
-from appliance.ha.model.stop_limit import stop_limit
+from appliance.ha.model.stopping.stop_limit import stop_limit
 
 BLOCKED_S = 5.0
 """A server whose processes neither run nor wait for a disk for this long waits for something that will not come."""

@@ -17,9 +17,7 @@ from appliance.ha.model.actions import (
     StopPostgres,
 )
 from appliance.ha.model.activity import Work, progresses
-from appliance.ha.model.observation import Observation
-from appliance.ha.model.predicates import is_writable, may_resume, wait_after_failed_checkpoint
-from appliance.ha.model.storage import (
+from appliance.ha.model.disk.storage import (
     MIB,
     ROOM,
     Room,
@@ -31,6 +29,8 @@ from appliance.ha.model.storage import (
     why_stalled,
     with_queueing,
 )
+from appliance.ha.model.observation import Observation
+from appliance.ha.model.predicates import is_writable, may_resume, wait_after_failed_checkpoint
 
 _USELESS_RESTART_S = 3600.0
 """The pause after a start that has not made logins work."""

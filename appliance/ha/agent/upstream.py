@@ -19,9 +19,9 @@ from appliance.ha.model.actions import (
     StopMode,
     StopPostgres,
 )
+from appliance.ha.model.disk.rebuild import Way
 from appliance.ha.model.observation import ARCHIVE, Observation
 from appliance.ha.model.predicates import me
-from appliance.ha.model.rebuild import Way
 
 SILENT_LIMIT_S = 3.0
 """A standby starts streaming from a reachable upstream within milliseconds."""

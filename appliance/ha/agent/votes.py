@@ -7,10 +7,10 @@ from appliance.cluster.values import Position, Vote
 from appliance.ha.agent.stop import delays_election
 from appliance.ha.model.actions import Decision, StopMode, StopPostgres
 from appliance.ha.model.activity import is_working
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.rebuild import Way
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, needs_rebuild, same_cluster
-from appliance.ha.model.rebuild import Way
 
 REPLAY_GRACE_S = 0.3
 """A standby that keeps up has replayed everything by then. One that has not votes with its flushed position."""

@@ -19,10 +19,10 @@ from appliance.ha.election.fitness import faults
 from appliance.ha.election.other_site import has_more, standby_position
 from appliance.ha.election.ranking import counted_votes, rank, would_appoint
 from appliance.ha.model.checks import Check, first_failed
-from appliance.ha.model.links import DOWN_S, UNLINKED, Linked
+from appliance.ha.model.disk.storage import NO_ROOM, level, places
+from appliance.ha.model.linked.links import DOWN_S, UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, LeaderSeen, ReportSeen
 from appliance.ha.model.situation import Situation
-from appliance.ha.model.storage import NO_ROOM, level, places
 from appliance.ha.model.voters import can_vote, is_replaced
 
 _ORDER = (

@@ -8,8 +8,8 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import confirms
 from appliance.cluster.values import Member, NodeRole
 from appliance.cluster.zones.members import members_in, primary_zone, zone_of
+from appliance.ha.model.disk.storage import stalled_s
 from appliance.ha.model.reports import FRESH_S, ReportSeen
-from appliance.ha.model.storage import stalled_s
 
 
 def relay(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str) -> str:

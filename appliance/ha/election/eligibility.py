@@ -11,10 +11,10 @@ from appliance.frozen import replace
 from appliance.ha.election.fitness import faults, fit_check
 from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check
+from appliance.ha.model.disk.slow_disk import longest_wait_s, why_slow
+from appliance.ha.model.disk.storage import NO_ROOM, disk_stalled_s, hung_after_s, lack, least_room, level, why_stalled
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S, describe_replay, receive_left_s, replay_left_s
 from appliance.ha.model.reports import FRESH_S, ReportSeen, flushed_lsn, ready_slots
-from appliance.ha.model.slow_disk import longest_wait_s, why_slow
-from appliance.ha.model.storage import NO_ROOM, disk_stalled_s, hung_after_s, lack, least_room, level, why_stalled
 from appliance.ha.model.voters import can_vote, is_replaced, keeps_data
 
 _SEE_LOG = "see `appliance logs --postgres`"

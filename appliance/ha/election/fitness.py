@@ -6,9 +6,9 @@ from appliance.cluster import elections
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.ha.model.checks import Check
+from appliance.ha.model.disk.storage import NO_ROOM, level
 from appliance.ha.model.health import Fault, fault_subjects
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.storage import NO_ROOM, level
 
 GATE_LIMIT_S = 60.0
 """After this time an unfit winner accepts clients, although a fitter member is still catching up."""

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from appliance.cluster import data_loss
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
-from appliance.ha.model.links import Linked
+from appliance.ha.model.linked.links import Linked
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.model.timeline_position import Standing, standing
 

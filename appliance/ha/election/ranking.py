@@ -10,11 +10,11 @@ from appliance.cluster.values import Position, Vote
 from appliance.cluster.zones.members import members_in, primary_zone
 from appliance.ha.election import clock_drift
 from appliance.ha.election.fitness import faults
+from appliance.ha.model.disk.slow_disk import longest_wait_s, why_slow
+from appliance.ha.model.disk.storage import NO_ROOM, hung_after_s, lack, level, steps
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S, replay_left_s
 from appliance.ha.model.reports import ready_slots
 from appliance.ha.model.situation import Situation
-from appliance.ha.model.slow_disk import longest_wait_s, why_slow
-from appliance.ha.model.storage import NO_ROOM, hung_after_s, lack, level, steps
 from appliance.ha.model.voters import keeps_data
 
 _ENDLESS_S = 1e6

@@ -9,11 +9,11 @@ from appliance.cluster.values import ASYNCHRONOUS, BLOCKED, Member, NodeRole, Sy
 from appliance.cluster.zones.members import zone_of
 from appliance.frozen import frozen, replace
 from appliance.ha.election.cascade import relay
+from appliance.ha.model.disk.slow_disk import why_slow
+from appliance.ha.model.disk.storage import lacks_room, stalled_s
 from appliance.ha.model.health import fault_subjects
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S, replays_slowly
 from appliance.ha.model.reports import LeaderSeen, Report, ReportSeen
-from appliance.ha.model.slow_disk import why_slow
-from appliance.ha.model.storage import lacks_room, stalled_s
 from appliance.ha.model.voters import can_vote
 
 

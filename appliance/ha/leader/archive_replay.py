@@ -10,7 +10,7 @@ from appliance.cluster.sites.roles import awaited_end
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position, Vote
 from appliance.ha.election.ranking import counted_votes
-from appliance.ha.model.archive_search import stalled_result
+from appliance.ha.model.backup.archive_search import stalled_result
 from appliance.ha.model.requests import Failover, request_of
 from appliance.ha.model.situation import Plan, Situation
 from appliance.ha.model.waiting import standstill_s

@@ -8,10 +8,10 @@ from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.election.cascade import can_be_copied
-from appliance.ha.model.free_space import floor_bytes
+from appliance.ha.model.disk.free_space import floor_bytes
+from appliance.ha.model.disk.storage import YIELD_FLOORS
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, ReportSeen
-from appliance.ha.model.storage import YIELD_FLOORS
 
 Reports = Mapping[str, ReportSeen]
 

@@ -24,12 +24,12 @@ from appliance.ha.election.sync_selection import wanted_next
 from appliance.ha.leader.archive_replay import begin_replay, replay_note
 from appliance.ha.leader.unclean_stop import election_facts, primary_stop, with_kill
 from appliance.ha.model import read_lease
+from appliance.ha.model.disk.slow_disk import why_slow
+from appliance.ha.model.disk.storage import has_lossless_successor
 from appliance.ha.model.predicates import free_timeline, keeps_lease_while_down
 from appliance.ha.model.reports import FRESH_S
 from appliance.ha.model.situation import Plan, Situation, fresh, in_vain, reported_position, silence_s
-from appliance.ha.model.slow_disk import why_slow
-from appliance.ha.model.stop_limit import stop_limit
-from appliance.ha.model.storage import has_lossless_successor
+from appliance.ha.model.stopping.stop_limit import stop_limit
 
 VOTES_WAIT_S = 1.0
 """How long to wait for the vote of a member that is known to be up, before the best available vote wins."""

@@ -30,13 +30,13 @@ from appliance.ha.leader.switchover import begin_due
 from appliance.ha.leader.unclean_stop import kill_warning, step_warnings, takeover_warning
 from appliance.ha.model.activity import STALL_LIMIT_S, Work
 from appliance.ha.model.checks import Check, first_failed, refusal
-from appliance.ha.model.directory_kind import DirectoryKind
-from appliance.ha.model.rebuild import Way
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.rebuild import Way
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen, loading_config
 from appliance.ha.model.requests import Switchover
 from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.model.stopping.write_stop import max_stop_of, overrun_warning
 from appliance.ha.model.waiting import standstill_s
-from appliance.ha.model.write_stop import max_stop_of, overrun_warning
 
 HAND_OVER_WAIT_S = 30.0
 """A standby that was restarted a moment ago may have to catch up before it can take over."""

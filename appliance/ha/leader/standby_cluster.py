@@ -7,8 +7,8 @@ from appliance.cluster.standby.steps import has_stopped
 from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.values import NodeRole
 from appliance.ha.election.eligibility import leader_candidates
+from appliance.ha.model.disk.storage import hung_after_s, why_stalled
 from appliance.ha.model.situation import Plan, Situation
-from appliance.ha.model.storage import hung_after_s, why_stalled
 
 
 def lead_standby_cluster(now: Situation) -> Plan | None:

@@ -15,14 +15,14 @@ from appliance.ha.election.ranking import choose, counted_votes, why_no_winner
 from appliance.ha.leader.citus_hold import after_hold, needs_hold
 from appliance.ha.leader.unclean_stop import result_of_move
 from appliance.ha.model.checks import Check, refusal
+from appliance.ha.model.disk.slow_disk import SLOW_WRITE_S, longest_wait_s, why_slow
+from appliance.ha.model.disk.storage import successors
 from appliance.ha.model.lag import replay_left_s
 from appliance.ha.model.reports import Report, ReportSeen
 from appliance.ha.model.requests import Switchover, request_of
 from appliance.ha.model.situation import Plan, Situation, fresh
-from appliance.ha.model.slow_disk import SLOW_WRITE_S, longest_wait_s, why_slow
-from appliance.ha.model.storage import successors
+from appliance.ha.model.stopping.write_stop import overrun_warning
 from appliance.ha.model.waiting import standstill_s
-from appliance.ha.model.write_stop import overrun_warning
 
 CHECKPOINT_WAIT_S = 10.0
 """Before the stop: how long to wait while neither the checkpoints nor a candidate's replay progress."""

@@ -12,17 +12,17 @@ from appliance.cluster.values import Member, Position
 from appliance.frozen import frozen
 from appliance.ha.model.activity import Activity, StopEstimate, Work
 from appliance.ha.model.adoption import AdoptionSeen
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
 from appliance.ha.model.commit_wait import CommitWait
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.rebuild import RebuildSeen, Way
 from appliance.ha.model.file_reload import FileReload
 from appliance.ha.model.health import Health
-from appliance.ha.model.links import UNLINKED, Linked
+from appliance.ha.model.linked.links import UNLINKED, Linked
+from appliance.ha.model.linked.source import NO_SOURCE, SourceSeen
 from appliance.ha.model.logical_slots import NO_LOGICAL, LogicalSeen
-from appliance.ha.model.rebuild import RebuildSeen, Way
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
 from appliance.ha.model.remedies import Attempts, Remedy
-from appliance.ha.model.session_module import SessionModuleSeen
-from appliance.ha.model.source import NO_SOURCE, SourceSeen
 from appliance.ha.model.upgrade import UpgradeSeen
 
 ARCHIVE = "the archive of timeline "

@@ -10,7 +10,7 @@ from appliance.cluster.sites.roles import awaited_end
 from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent, parted_at
 from appliance.cluster.values import Appointment, LeaseStatus, Member, NodeRole, Position
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.reports import Report, ReportSeen
 from appliance.ha.model.timeline_position import Standing, standing

@@ -16,7 +16,7 @@ from appliance.frozen import frozen
 from appliance.ha.model.checks import Check
 from appliance.ha.model.commit_wait import BUILD, CommitWait
 from appliance.ha.model.host_setup import HostSetup, PoolerHba
-from appliance.ha.model.pooler_rules import pooler_rules
+from appliance.ha.model.pooling.pooler_rules import pooler_rules
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 
 SAFE_DEFAULTS_SINCE = 7

@@ -15,15 +15,17 @@ from appliance.cluster.values import Position, Vote
 from appliance.frozen import frozen
 from appliance.ha.model.activity import Activity, StopEstimate
 from appliance.ha.model.adoption import AdoptionSeen
-from appliance.ha.model.archiving import Archived
-from appliance.ha.model.citus import CitusReport, HoldSeen
+from appliance.ha.model.backup.archiving import Archived
 from appliance.ha.model.commit_wait import CommitWait
 from appliance.ha.model.declared import DeclaredReport
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.stalls import Stalls
 from appliance.ha.model.file_reload import FileReload
 from appliance.ha.model.health import Health
 from appliance.ha.model.host_setup import HostSetup, PoolerHba
-from appliance.ha.model.links import SiteReport
+from appliance.ha.model.linked.citus import CitusReport, HoldSeen
+from appliance.ha.model.linked.links import SiteReport
+from appliance.ha.model.linked.source import SourceReport
 from appliance.ha.model.load import Load
 from appliance.ha.model.logical_slots import LogicalReport
 from appliance.ha.model.observation import (
@@ -39,11 +41,9 @@ from appliance.ha.model.observation import (
     StorageSeen,
     WatchdogSeen,
 )
-from appliance.ha.model.pooled_clients import FullPool, PooledClients
+from appliance.ha.model.pooling.pooled_clients import FullPool, PooledClients
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
 from appliance.ha.model.report_changes import Change, Ordinary, Statistic, Urgent, changes_of, compared, whole
-from appliance.ha.model.session_module import SessionModuleSeen
-from appliance.ha.model.source import SourceReport
-from appliance.ha.model.stalls import Stalls
 from appliance.ha.model.upgrade import UpgradeSeen
 
 REPLAY_LIMIT_BYTES = 64 << 20

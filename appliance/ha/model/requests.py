@@ -11,7 +11,7 @@ from appliance.cluster.json_values import from_json
 from appliance.cluster.records import AcceptedLoss, ApiToken, Operation, RestartWish
 from appliance.cluster.values import Scalar
 from appliance.frozen import frozen
-from appliance.ha.model.archive_search import SEARCH_LIMIT_S
+from appliance.ha.model.backup.archive_search import SEARCH_LIMIT_S
 
 TUNE_WAIT_S = 10.0
 REPOSITORY_WAIT_S = 180.0

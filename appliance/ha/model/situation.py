@@ -9,7 +9,7 @@ from appliance.cluster.defects import Defect
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
 from appliance.frozen import frozen
-from appliance.ha.model.links import UNLINKED, Linked
+from appliance.ha.model.linked.links import UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, LeaderSeen, ReportSeen
 
 VAIN_S = 5.0

@@ -4,8 +4,8 @@ The synchronous set, the dry runs and the fault tolerance in `status` all rely o
 """
 
 from appliance.cluster.values import Member, NodeRole
+from appliance.ha.model.disk.slow_disk import can_pledge
 from appliance.ha.model.reports import FRESH_S, ReportSeen
-from appliance.ha.model.slow_disk import can_pledge
 
 
 def can_vote(member: Member, seen: ReportSeen | None, fresh_s: float = FRESH_S) -> bool:

@@ -11,7 +11,7 @@ from appliance.cluster.archive_replay.sources import running_replay
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
 from appliance.ha.model.activity import Work, progresses
-from appliance.ha.model.links import UNLINKED, Linked
+from appliance.ha.model.linked.links import UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
 from appliance.ha.model.situation import Situation
 

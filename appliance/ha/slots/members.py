@@ -6,7 +6,7 @@ from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.cluster.timelines import descent, parted_at
 from appliance.cluster.values import NodeRole, Position
-from appliance.ha.model.links import SiteSlots
+from appliance.ha.model.linked.links import SiteSlots
 from appliance.ha.model.logical_slots import CopySeen, Readiness
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 

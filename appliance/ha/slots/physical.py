@@ -13,13 +13,13 @@ from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.model.actions import Action, Checkpoint, Decision
-from appliance.ha.model.archiving import ARCHIVE_SLOT
-from appliance.ha.model.links import FEEDBACK_SLOT, SITE_SLOT
+from appliance.ha.model.backup.archiving import ARCHIVE_SLOT
+from appliance.ha.model.disk.rebuild import Way
+from appliance.ha.model.disk.storage import MIB, YIELD_FLOORS, hoards, least_room, slot_share_bytes, wal_floors
+from appliance.ha.model.linked.links import FEEDBACK_SLOT, SITE_SLOT
 from appliance.ha.model.observation import InstanceSeen, Observation
 from appliance.ha.model.predicates import may_complete_archive, me, wait_after_failed_checkpoint
-from appliance.ha.model.rebuild import Way
 from appliance.ha.model.reports import Report, ReportSeen, SlotSeen
-from appliance.ha.model.storage import MIB, YIELD_FLOORS, hoards, least_room, slot_share_bytes, wal_floors
 from appliance.ha.slots.actions import AdvanceSlots, ClearSlotXmin, CreateSlots, DropSlots, PinCatalog
 from appliance.ha.slots.sites import serves_feedback
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from appliance.cluster.names import slot_name
 from appliance.cluster.state import ClusterState
-from appliance.ha.model.links import FEEDBACK_SLOT, SiteSlots
+from appliance.ha.model.linked.links import FEEDBACK_SLOT, SiteSlots
 from appliance.ha.model.logical_slots import CopySeen, Readiness
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import ReportSeen

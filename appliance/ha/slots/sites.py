@@ -6,7 +6,7 @@ from appliance.cluster.slots.lost import is_lost
 from appliance.cluster.standby.values import Source
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
-from appliance.ha.model.links import FEEDBACK_SLOT, Linked, SiteSlots
+from appliance.ha.model.linked.links import FEEDBACK_SLOT, Linked, SiteSlots
 
 MOST_SLOTS = 200
 """More would not fit into a link's message."""

@@ -66,10 +66,10 @@ from appliance.ha.model.actions import (
     StopPostgres,
     SynchronizeSubscriptions,
 )
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.backup.restore_actions import RestoreStandby
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.storage import YIELD_FLOORS, wal_floors
 from appliance.ha.model.observation import Observation, SyncProgress
-from appliance.ha.model.restore_actions import RestoreStandby
-from appliance.ha.model.storage import YIELD_FLOORS, wal_floors
 from appliance.node.agent.action_context import ActionContext, ReloadNodeFile
 from appliance.node.agent.action_handlers import handler_of
 from appliance.node.agent.lease import NO_LEASE, Lease

@@ -16,11 +16,11 @@ from appliance.ha.agent.startup import copying, progress
 from appliance.ha.agent.upgrade import reported_upgrade
 from appliance.ha.agent.upstream import source
 from appliance.ha.agent.votes import cast_vote, not_promotable, replay_pending
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.storage import hoards
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import awaits_recovery, needs_rebuild, strange
 from appliance.ha.model.reports import CertificateSeen, Report, Vitals
-from appliance.ha.model.storage import hoards
 from appliance.ha.slots.physical import reported, slots_problem
 from appliance.node.instance.convert import served_member, started_at
 from appliance.postgres.client.status_query import ServerStatus as Answer

@@ -12,8 +12,8 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
 from appliance.frozen import frozen, replace
 from appliance.ha.agent.sites import Evidence
-from appliance.ha.model.link_messages import SETTINGS, Answer, Watch
-from appliance.ha.model.links import Arbitration, Progress, SiteSeen
+from appliance.ha.model.linked.link_messages import SETTINGS, Answer, Watch
+from appliance.ha.model.linked.links import Arbitration, Progress, SiteSeen
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume
 from appliance.ha.model.reports import Report, ReportSeen

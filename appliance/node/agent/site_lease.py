@@ -14,7 +14,7 @@ from appliance.config.model import NodeConfig
 from appliance.frozen import replace
 from appliance.ha.agent.sites import permitted_s
 from appliance.ha.leader.sites.takeover import armed
-from appliance.ha.model.links import UNLINKED, Linked, LinkSeen
+from appliance.ha.model.linked.links import UNLINKED, Linked, LinkSeen
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.reports import ReportSeen
 from appliance.node.agent.site_evidence import Memory

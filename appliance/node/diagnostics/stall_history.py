@@ -9,7 +9,7 @@ from pathlib import Path
 
 from appliance.cluster.json_values import from_json, to_json
 from appliance.frozen import frozen
-from appliance.ha.model.stalls import KEPT_DAYS, Stalls
+from appliance.ha.model.disk.stalls import KEPT_DAYS, Stalls
 from appliance.node.runtime.clock import wall_s
 from appliance.postgres.util.files import write_atomically
 

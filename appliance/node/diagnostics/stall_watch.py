@@ -5,9 +5,9 @@ from collections.abc import Callable
 from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
+from appliance.ha.model.disk.stalls import Stalls
 from appliance.ha.model.observation import StorageSeen
 from appliance.ha.model.reports import Report
-from appliance.ha.model.stalls import Stalls
 from appliance.node.runtime.rpc import ReportAnswer
 
 _LATE_INTERVALS = 1.5

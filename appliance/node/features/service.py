@@ -8,6 +8,7 @@ from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
 from appliance.frozen import frozen
 from appliance.ha.admission.spec import RequestContext
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
 from appliance.ha.model.checks import Check
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import Report, ReportSeen
@@ -17,7 +18,7 @@ from appliance.node.instance.manager import LocalPostgres
 from appliance.node.runtime.cluster_access import ClusterAccess
 from appliance.node.runtime.event_log import EventLog
 from appliance.status.audit import AuditRecord
-from appliance.status.snapshot import NodeSnapshot, OperatorAnswer, OperatorRequest
+from appliance.status.snapshot import NodeSnapshot
 
 IsCurrent = Callable[[], bool]
 """Returns whether the plan still has the job, with the same key. Otherwise the job stops and publishes no result."""

@@ -11,7 +11,7 @@ from appliance.cluster.integrity.values import NAME_A_SOURCE
 from appliance.cluster.json_values import from_json, to_json
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
-from appliance.ha.model.damage import NOTICED
+from appliance.ha.model.disk.damage import NOTICED
 from appliance.ha.model.health import Fault, Health
 from appliance.node.health.logins import Logins
 from appliance.node.health.suspects import Layout, Suspect, named_pages, named_relations, page_fault, table_fault

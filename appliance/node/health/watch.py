@@ -14,8 +14,8 @@ from appliance.ha.election.fitness import holds_gate
 from appliance.ha.model.commit_wait import with_requirement
 from appliance.ha.model.health import Health, fault_subjects
 from appliance.ha.model.observation import Alert, Observation
+from appliance.ha.model.pooling.session_protection import members_need_module, with_missing_module
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.session_protection import members_need_module, with_missing_module
 from appliance.node.health.checker import ROUND_S, Checker, Server
 from appliance.node.health.damage import with_known_damage
 from appliance.node.runtime.clock import boottime_s

@@ -17,7 +17,7 @@ from pathlib import Path
 from appliance.cluster.json_values import from_json, to_json
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
-from appliance.ha.model.archiving import Archived, combined
+from appliance.ha.model.backup.archiving import Archived, combined
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.predicates import may_complete_archive, same_cluster, was_given
 from appliance.ha.model.reports import FRESH_S, ReportSeen

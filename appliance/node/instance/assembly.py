@@ -12,7 +12,9 @@ from appliance.frozen import replace
 from appliance.ha.agent.connection_gate import admits, standby_admits
 from appliance.ha.agent.upstream import needs_archive
 from appliance.ha.election.cascade import donor
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.slow_disk import wal_wait_s
+from appliance.ha.model.disk.storage import AWAY_S, WRITE_PATIENCE_S, Room, is_full, successors
 from appliance.ha.model.observation import (
     NO_PROGRESS,
     DirectorySeen,
@@ -26,8 +28,6 @@ from appliance.ha.model.observation import (
 )
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.slow_disk import wal_wait_s
-from appliance.ha.model.storage import AWAY_S, WRITE_PATIENCE_S, Room, is_full, successors
 from appliance.ha.model.upgrade import UpgradeSeen
 from appliance.ha.slots.physical import needed_from
 from appliance.node.instance.desired_settings import Conditions

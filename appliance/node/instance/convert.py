@@ -9,7 +9,7 @@ from appliance.cluster.addresses import join_address
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.guard.client import GuardStatus, Postmaster
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import ARCHIVE, DirectorySeen, InstanceSeen, PostmasterSeen, SenderSeen
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.client.status_query import WalSender

@@ -14,9 +14,9 @@ from appliance.config.model import NodeConfig
 from appliance.frozen import frozen, replace
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
 from appliance.ha.agent.upstream import may_fetch, restores
-from appliance.ha.model.archive_search import RETRY_S
+from appliance.ha.model.backup.archive_search import RETRY_S
+from appliance.ha.model.disk.storage import Room
 from appliance.ha.model.observation import Alert, FailedStart
-from appliance.ha.model.storage import Room
 from appliance.ha.slots.members import DECODES_ON_DEMAND
 from appliance.ha.slots.sites import with_feedback
 from appliance.node.instance.archive_settings import archive_parameters, replay_command, restore_command

@@ -13,6 +13,7 @@ from appliance.frozen import replace
 from appliance.guard.client import GuardStatus
 from appliance.ha.agent.stop import with_peers
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
+from appliance.ha.model.disk.storage import may_hang, refusing
 from appliance.ha.model.file_reload import FileReload
 from appliance.ha.model.observation import (
     DirectorySeen,
@@ -23,7 +24,6 @@ from appliance.ha.model.observation import (
     StorageSeen,
 )
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.storage import may_hang, refusing
 from appliance.node.instance import assembly
 from appliance.node.instance.desired_settings import DesiredSettings
 from appliance.node.instance.pending_actions import PendingActions

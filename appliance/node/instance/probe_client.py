@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from appliance.ha.model.disk.slow_disk import RECENT_S, SLOW_JOURNAL_S, SLOW_WRITE_S
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
-from appliance.ha.model.slow_disk import RECENT_S, SLOW_JOURNAL_S, SLOW_WRITE_S
 from appliance.node import probe
 from appliance.node.instance.watches.disk import FillRate, QueuedWrite
 from appliance.node.runtime.clock import boottime_s

@@ -19,7 +19,9 @@ from appliance.ha.agent.stop import KILLED_WAIT_S
 from appliance.ha.agent.sync_apply import needs_no_standby
 from appliance.ha.agent.upstream import SILENT_LIMIT_S
 from appliance.ha.election.cascade import streaming_addresses
-from appliance.ha.model.links import UNLINKED, Linked
+from appliance.ha.model.disk.storage import may_hang
+from appliance.ha.model.linked.links import UNLINKED, Linked
+from appliance.ha.model.linked.source import SourceSeen
 from appliance.ha.model.observation import (
     DirectorySeen,
     FailedStart,
@@ -30,8 +32,6 @@ from appliance.ha.model.observation import (
     StorageSeen,
 )
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.source import SourceSeen
-from appliance.ha.model.storage import may_hang
 from appliance.ha.model.upgrade import UpgradeSeen, UpgradeStep
 from appliance.node.health.watch import HealthWatch
 from appliance.node.instance import watchdog

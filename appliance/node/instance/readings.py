@@ -8,7 +8,7 @@ from appliance.cluster.values import Member, Position
 from appliance.frozen import frozen
 from appliance.guard.client import GuardStatus, Postmaster
 from appliance.ha.model.adoption import AdoptionSeen
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
 from appliance.ha.model.commit_wait import CommitWait
 from appliance.ha.model.file_reload import FileReload
 from appliance.ha.model.observation import (
@@ -25,8 +25,8 @@ from appliance.ha.model.observation import (
     PostmasterSeen,
     WatchdogSeen,
 )
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.ha.model.upgrade import UpgradeSeen
 from appliance.postgres.client.status_query import ServerStatus as Answer
 

@@ -3,8 +3,8 @@
 import os
 
 from appliance.config.model import NodeConfig
+from appliance.ha.model.disk.storage import is_full, may_hang
 from appliance.ha.model.observation import FailedStart, StorageSeen
-from appliance.ha.model.storage import is_full, may_hang
 from appliance.node.instance.wal_reserve import WalReserve
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.util.files import keep_reserve

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from appliance.ha.model.observation import Pending
-from appliance.ha.model.session_module import SessionModuleSeen
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
 from appliance.node.instance.preloaded_module import PreloadedModule
 from appliance.postgres.client.status_query import ServerStatus
 from appliance.postgres.config import modules

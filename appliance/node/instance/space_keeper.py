@@ -13,10 +13,10 @@ from pathlib import Path
 from appliance.cluster.defects import Defect
 from appliance.config.model import NodeConfig
 from appliance.ha.agent.adoption import is_foreign
-from appliance.ha.model.free_space import floor_bytes
+from appliance.ha.model.disk.free_space import floor_bytes
+from appliance.ha.model.disk.storage import is_filling, places
 from appliance.ha.model.observation import PlaceSeen
 from appliance.ha.model.reports import FRESH_S, Report
-from appliance.ha.model.storage import is_filling, places
 from appliance.node.instance.watches.fillers import FillerWatch, Sample, spare_bytes
 from appliance.node.probe import LOW_SPACE_BYTES
 from appliance.node.runtime.clock import boottime_s

@@ -4,9 +4,9 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
-from appliance.ha.model.free_space import floor_bytes
+from appliance.ha.model.disk.free_space import floor_bytes
+from appliance.ha.model.disk.storage import MIB, may_hang, places
 from appliance.ha.model.observation import StorageSeen
-from appliance.ha.model.storage import MIB, may_hang, places
 from appliance.postgres.util import disk_space
 from appliance.postgres.util.files import RESERVE_NAME
 

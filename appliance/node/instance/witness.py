@@ -9,7 +9,7 @@ from appliance.config.model import NodeConfig
 from appliance.guard.client import GuardClient, GuardStatus
 from appliance.guard.connection import GuardError, Message
 from appliance.guard.server import PROTOCOL
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.node.instance.manager import LocalPostgres
 from appliance.postgres.datadir.directory import inspect
 from appliance.postgres.util.binaries import Binaries

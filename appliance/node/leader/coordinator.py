@@ -26,11 +26,11 @@ from appliance.ha.leader.plan import plan
 from appliance.ha.leader.raft_leadership import LeadershipSeen, Tries, heir, loses_packets, may_hand_over
 from appliance.ha.leader.raft_membership import ChangeRole, DropReplica, HandOver, MembershipChange, next_change
 from appliance.ha.model import read_lease
-from appliance.ha.model.links import UNLINKED, Linked
+from appliance.ha.model.disk.slow_disk import wal_stalled_s
+from appliance.ha.model.linked.links import UNLINKED, Linked
 from appliance.ha.model.replicas import ReplicaRole, Replicas, seen_by
 from appliance.ha.model.reports import ClockReading, ClockSeen, LeaderSeen, Report, ReportSeen, alike, of_generation
 from appliance.ha.model.situation import Plan, Situation, silence_s
-from appliance.ha.model.slow_disk import wal_stalled_s
 from appliance.ha.model.waiting import ProgressClock
 from appliance.node.leader.missed_failovers import MissedFailovers
 from appliance.node.leader.packet_loss import LossWatch

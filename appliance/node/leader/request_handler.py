@@ -27,10 +27,12 @@ from appliance.ha.admission.restart import usable_hint
 from appliance.ha.admission.spec import Peers, RequestContext
 from appliance.ha.election.candidates import Prospect, after_replay, prospect
 from appliance.ha.leader.operations import spec_of
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
+from appliance.ha.leader.repeats import REPEATED, Repeats, mismatch
 from appliance.ha.model import requests
-from appliance.ha.model.archive_search import SEARCH_LIMIT_S, ArchiveSearched, SearchArchive
+from appliance.ha.model.backup.archive_search import SEARCH_LIMIT_S, ArchiveSearched, SearchArchive
 from appliance.ha.model.checks import Check
-from appliance.ha.model.links import UNLINKED, Linked
+from appliance.ha.model.linked.links import UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, CHANGE_LIMIT_S, PROPOSE_LIMIT_S, replicas_of
 from appliance.node.runtime.clock import wall_s, wall_time
@@ -39,8 +41,6 @@ from appliance.node.runtime.rpc import Examine, Examined, MessageError, decode, 
 from appliance.node.runtime.working_members import working_members
 from appliance.postgres.config.preload import RESTART
 from appliance.status.explain import seconds_between
-from appliance.status.repeats import REPEATED, Repeats, mismatch
-from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 from raft import Applied, Outcome, Refused, Replica, ReplicaError, ReplicaStatus
 
 EXAMINE_LIMIT_S = 15.0

@@ -27,6 +27,7 @@ from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
 from appliance.ha.admission.members import check_replacement
+from appliance.ha.leader.operator_request import InviteRequest, OperatorAnswer
 from appliance.ha.leader.raft_membership import awaits_copy
 from appliance.ha.model import protections
 from appliance.ha.model.checks import first_failed
@@ -48,7 +49,6 @@ from appliance.node.runtime.rpc import (
 )
 from appliance.node.runtime.working_members import working_members
 from appliance.node.tls.certificates import read, read_authority
-from appliance.status.snapshot import InviteRequest, OperatorAnswer
 from raft import Applied, Member, Members, Outcome, Refused, Replica, ReplicaError, certificates
 from raft.address import parse
 from raft.certificates import CertificateError, PublicKey, Subject, key_digest

@@ -10,7 +10,7 @@ from appliance.cluster.commands import Recovered
 from appliance.cluster.config import read_policy
 from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
-from appliance.ha.model.archive_search import archive_checks
+from appliance.ha.model.backup.archive_search import archive_checks
 from appliance.ha.model.checks import Check
 from appliance.node.instance.archive_search import search_archives
 from appliance.node.runtime.privileges import PrivilegeError, drop

@@ -14,8 +14,8 @@ from appliance.cluster.addresses import is_host, join_address, split_address
 from appliance.cluster.pg_syntax import quoted
 from appliance.config.model import NodeConfig
 from appliance.ha.model.host_setup import PoolerHba
-from appliance.ha.model.pooled_clients import FullPool
-from appliance.ha.model.pooler_rules import pooler_rules
+from appliance.ha.model.pooling.pooled_clients import FullPool
+from appliance.ha.model.pooling.pooler_rules import pooler_rules
 from appliance.node.routing import upkeep
 from appliance.node.routing.auth_file import auth_file
 from appliance.node.routing.console import ADMIN, RELOAD_LIMIT_S, Database, Row, Target

@@ -11,7 +11,7 @@ from appliance.config.sections import PgbouncerSection
 from appliance.frozen import frozen
 from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.lag import LAG_LIMIT_S
-from appliance.ha.model.session_module import SessionModuleSeen
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
 from appliance.node.routing.sessions import Sessions, marker_mode
 from appliance.status.current import CurrentStatus
 

@@ -13,11 +13,12 @@ from appliance.cluster.json_values import from_json, shallow_json
 from appliance.cluster.values import NodeRole
 from appliance.features.registry import MESSAGES
 from appliance.frozen import frozen
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
 from appliance.ha.model.protections import Host
 from appliance.ha.model.reports import ClockReading, Report, ReportSeen
 from appliance.status.audit import AskAudit, Audit
 from appliance.status.local_server import AskChecks, AskOverrides, AskServerLog
-from appliance.status.snapshot import LogLine, OperatorAnswer, OperatorRequest
+from appliance.status.snapshot import LogLine
 
 
 class MessageError(ValueError):

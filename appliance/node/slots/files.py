@@ -18,7 +18,7 @@ from pathlib import Path
 from appliance.cluster.slots.values import KeptSlot
 from appliance.cluster.values import Position
 from appliance.frozen import frozen
-from appliance.ha.model.free_space import spare_after_copy
+from appliance.ha.model.disk.free_space import spare_after_copy
 from appliance.ha.model.logical_slots import Mark
 from appliance.node.slots.marks import MARK_FILE, parse_mark, slot_directory, write_mark
 from appliance.postgres.client.connection import Row, SqlConnection

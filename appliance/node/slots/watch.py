@@ -18,12 +18,12 @@ from appliance.cluster.standby.values import SOURCE
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.agent import hold_back
-from appliance.ha.model.directory_kind import DirectoryKind
-from appliance.ha.model.links import FEEDBACK_SLOT, SiteSlots
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.storage import may_hang
+from appliance.ha.model.linked.links import FEEDBACK_SLOT, SiteSlots
 from appliance.ha.model.logical_slots import Fetch, LogicalSeen
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.storage import may_hang
 from appliance.ha.slots import proof
 from appliance.ha.slots.actions import PinCatalog, PrepareSlots
 from appliance.ha.slots.members import (

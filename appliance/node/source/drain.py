@@ -6,8 +6,8 @@ import re
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.values import Position
 from appliance.frozen import replace
+from appliance.ha.model.linked.source import SourceReport
 from appliance.ha.model.observation import InstanceSeen
-from appliance.ha.model.source import SourceReport
 from appliance.node.source.survey import Survey
 
 _STILL_S = 5.0

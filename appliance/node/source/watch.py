@@ -16,11 +16,11 @@ from appliance.cluster.timelines import descent
 from appliance.cluster.values import NodeRole, Position
 from appliance.config.model import NodeConfig
 from appliance.frozen import replace
+from appliance.ha.model.disk.storage import may_hang
+from appliance.ha.model.linked.source import NO_SOURCE, SourceReport, SourceSeen
 from appliance.ha.model.observation import Alert, Observation
 from appliance.ha.model.predicates import needs_rebuild, primary_report, promoted_by_hand, same_cluster
 from appliance.ha.model.reports import FRESH_S, ReportSeen
-from appliance.ha.model.source import NO_SOURCE, SourceReport, SourceSeen
-from appliance.ha.model.storage import may_hang
 from appliance.ha.slots.sites import with_feedback
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.source.drain import Drain

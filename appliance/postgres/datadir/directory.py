@@ -7,7 +7,7 @@ from pathlib import Path
 from socket import AF_UNIX, SocketType
 
 from appliance.frozen import frozen
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.postgres.datadir.control import ControlData, read_control
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from appliance.cluster.causes import Failure
 from appliance.frozen import replace
-from appliance.ha.model.damage import DAMAGED_PAGES, NEEDS_SPACE
+from appliance.ha.model.disk.damage import DAMAGED_PAGES, NEEDS_SPACE
 from appliance.postgres.client.connection import ask, reusing_connections
 from appliance.postgres.client.status_query import COPY_NAME
 from appliance.postgres.config.auto_conf import clean_auto_conf

@@ -6,8 +6,8 @@ from contextlib import closing
 from pathlib import Path
 
 from appliance.cluster.lsn import parse_lsn
-from appliance.ha.model.damage import NEEDS_SPACE
-from appliance.ha.model.free_space import spare_after_copy
+from appliance.ha.model.disk.damage import NEEDS_SPACE
+from appliance.ha.model.disk.free_space import spare_after_copy
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.status_query import COPY_NAME
 from appliance.postgres.jobs.placement import Placement, tablespace_link

@@ -7,8 +7,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from appliance.cluster.causes import Failure
-from appliance.ha.model.damage import NEEDS_SPACE
-from appliance.ha.model.free_space import floor_bytes, spare_after_copy
+from appliance.ha.model.disk.damage import NEEDS_SPACE
+from appliance.ha.model.disk.free_space import floor_bytes, spare_after_copy
 from appliance.postgres.datadir.directory import beside
 from appliance.postgres.util import disk_space
 from appliance.postgres.util.errors import PostgresError

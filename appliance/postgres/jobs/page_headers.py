@@ -15,7 +15,7 @@ from typing import TypeVar
 
 from appliance.cluster.causes import Failure
 from appliance.cluster.lsn import parse_lsn
-from appliance.ha.model.damage import DAMAGED_PAGES
+from appliance.ha.model.disk.damage import DAMAGED_PAGES
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from appliance.cluster.causes import Failure
 from appliance.cluster.lsn import format_lsn
-from appliance.ha.model.damage import DAMAGED_PAGES
+from appliance.ha.model.disk.damage import DAMAGED_PAGES
 from appliance.postgres.client.connection import ask
 from appliance.postgres.datadir.checksum import checksum
 from appliance.postgres.datadir.control import ControlData

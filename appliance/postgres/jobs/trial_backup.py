@@ -14,7 +14,7 @@ from tarfile import BLOCKSIZE, TarInfo
 from appliance.cluster.causes import Failure
 from appliance.cluster.config_parsers import size_bytes
 from appliance.cluster.lsn import parse_lsn
-from appliance.ha.model.damage import DAMAGED_PAGES
+from appliance.ha.model.disk.damage import DAMAGED_PAGES
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.client.status_query import COPY_NAME
 from appliance.postgres.jobs.copy_space import max_rate, wal_position

@@ -15,7 +15,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import NamedTuple
 
-from appliance.ha.model.free_space import least_stored_bytes, spare_bytes
+from appliance.ha.model.disk.free_space import least_stored_bytes, spare_bytes
 
 _COMPRESSING = frozenset({"zfs", "bcachefs", "nfs", "nfs4"})
 """They do not tell an ordinary user whether they compress. ZFS does by default, and so do many file servers."""

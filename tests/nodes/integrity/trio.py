@@ -27,12 +27,12 @@ from appliance.features.integrity.repair import repair
 from appliance.features.integrity.session import OutdatedError, Session
 from appliance.features.integrity.verify import Result, verify
 from appliance.frozen import replace
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.node.runtime.cluster_access import Applied, Unanswered
 from appliance.postgres.client.database import Database
 from appliance.postgres.datadir.incarnation import Incarnation, write_incarnation
 from appliance.postgres.jobs.progress import Progress, read_told
 from appliance.postgres.util.errors import PostgresError
-from appliance.status.snapshot import OperatorAnswer
 from tests.harness.outsider import as_postgres
 from tests.harness.places import give
 from tests.nodes.integrity.damage import pgbench

@@ -7,7 +7,7 @@ from appliance.cluster.apply import apply
 from appliance.cluster.commands import Appoint, FinishBootstrap
 from appliance.cluster.config import read_policy
 from appliance.ha.election import ranking
-from appliance.ha.model import slow_disk, storage
+from appliance.ha.model.disk import slow_disk, storage
 from tests.simulation.cluster.wal import lsn_of
 from tests.simulation.raft.checks import Violation
 

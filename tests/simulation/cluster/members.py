@@ -12,12 +12,12 @@ from appliance.cluster.commands import IssueToken
 from appliance.cluster.progress import reached_lsn
 from appliance.cluster.records import JoinToken
 from appliance.cluster.values import NodeRole
+from appliance.ha.leader.operator_request import OperatorRequest
 from appliance.ha.model import requests
 from appliance.ha.model.observation import Notes
 from appliance.node.leader import request_handler
 from appliance.node.membership import join_server
 from appliance.node.runtime.rpc import Admit, Join, decode, encode
-from appliance.status.snapshot import OperatorRequest
 from tests.simulation.cluster.quorum import NOTICED_S
 from tests.simulation.raft.virtual_disk import Medium
 

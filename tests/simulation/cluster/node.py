@@ -16,8 +16,8 @@ from appliance.ha.agent import busy_disk
 from appliance.ha.agent.sync_apply import NOT_APPOINTED, to_load, waits_for
 from appliance.ha.agent.upstream import upstream
 from appliance.ha.leader import failover
-from appliance.ha.model.directory_kind import DirectoryKind
-from appliance.ha.model.links import UNLINKED
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.linked.links import UNLINKED
 from appliance.ha.model.observation import JobSeen
 from appliance.ha.model.reports import ClockReading
 from appliance.node.agent import executor, failsafe, loop, publish, renewer, report_builder, reporter

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 from appliance.cluster import progress
 from appliance.cluster.names import slot_name, standby_name
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.postgres.config.credentials import REPLICATION_ROLE
 from tests.simulation.cluster.server import Link, Server
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from appliance.ha.model.free_space import floor_bytes
+from appliance.ha.model.disk.free_space import floor_bytes
 from appliance.node.instance.probe_client import ProbeClient
 from appliance.node.probe import EVERY_S
 

@@ -7,7 +7,7 @@ from unittest.mock import patch
 from appliance.cluster.values import Position
 from appliance.frozen import replace
 from appliance.guard.client import Postmaster
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Durability
 from appliance.node.instance.convert import instance_seen, postmaster_seen, started_at
 from appliance.node.instance.readings import Details, ServerReading, SettingsReading, Upkeep

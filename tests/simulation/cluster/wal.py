@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass, field
 
 from appliance.frozen import replace
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import DirectorySeen
 
 SYSTEM = "7423474350493388827"

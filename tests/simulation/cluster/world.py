@@ -15,7 +15,7 @@ from appliance.cluster.commands import BeginBootstrap, SetConfig
 from appliance.cluster.names import slot_name
 from appliance.cluster.state import FORMAT
 from appliance.cluster.values import LeaseStatus
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Notes
 from tests.simulation.cluster import profiles
 from tests.simulation.cluster.checks import Checks

@@ -11,9 +11,9 @@ from appliance.features.link import client
 from appliance.features.link import service as links
 from appliance.features.sites import service as sites
 from appliance.frozen import replace
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
+from appliance.ha.model.backup.restore_actions import InstallRestored
 from appliance.ha.model.reports import CertificateSeen
-from appliance.ha.model.restore_actions import InstallRestored
 from appliance.node.agent import action_handlers, site_lease
 from appliance.node.features.service import Node as Parts
 from appliance.node.leader import coordinator, request_handler

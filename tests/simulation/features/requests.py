@@ -15,11 +15,11 @@ from appliance.features.sites.rules.admission import ForceRequest, SiteSwitchove
 from appliance.features.slots.rules.admission import DropSlot
 from appliance.features.upgrade.rules.admission import UpgradeRequest
 from appliance.features.upgrade.rules.messages import CheckUpgrade, UpgradeChecked
+from appliance.ha.leader.operator_request import OperatorRequest
 from appliance.ha.model import requests
 from appliance.ha.model.declared import AskObjects, FoundObject, FoundObjects
 from appliance.node.leader.request_handler import RequestHandler
 from appliance.node.runtime.rpc import Examine, Examined, decode, encode
-from appliance.status.snapshot import OperatorRequest
 from tests.simulation.features.ledger import rows_of
 from tests.simulation.features.remote import done
 from tests.simulation.features.services import BACKUP, database_of

@@ -14,7 +14,7 @@ from appliance.cluster.values import Position
 from appliance.features.declared.rules import suspended
 from appliance.frozen import replace
 from appliance.ha.agent.restore import is_given_up
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen
 from appliance.ha.model.upgrade import UpgradeStep as Step
 from tests.simulation.cluster.wal import Directory, Record, Wal

@@ -4,7 +4,7 @@ from collections import Counter
 from math import inf
 
 from appliance.cluster.commands import ChangeSync
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from tests.simulation.features.ledger import Ledger
 from tests.simulation.raft.checks import Violation
 

@@ -12,12 +12,13 @@ from appliance.cluster.config_input import problems
 from appliance.cluster.records import Change, Config, HistoryEntry, Operation, OperationKind, Phase, PhaseMark
 from appliance.cluster.values import NodeRole, Position
 from appliance.features.reload.rules import ReloadRequest
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.leader.operator_request import OperatorAnswer
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import DirectorySeen, Durability, LeaseSeen, Notes, Observation, PostmasterSeen
 from appliance.ha.model.reports import ReportSeen
 from appliance.ha.model.requests import Configure, Failover, Reinit, Restart, Switchover
 from appliance.status.raft import Fsyncs, RaftCertificate, RaftMember, RaftView
-from appliance.status.snapshot import HostCheck, Logs, NodeSnapshot, OperatorAnswer, RaftSeen, ReplicaSeen
+from appliance.status.snapshot import HostCheck, Logs, NodeSnapshot, RaftSeen, ReplicaSeen
 from tests.unit.cluster import building as cluster
 from tests.unit.cluster.building import NAMES
 from tests.unit.ha import building as decisions

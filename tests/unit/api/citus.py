@@ -5,8 +5,8 @@ from dataclasses import replace
 from appliance.cluster.citus.values import Citus, CitusCard, Facts
 from appliance.cluster.config import read_policy
 from appliance.cluster.links.values import Authorities, Card, Link, LinkKind
-from appliance.ha.model.citus import CitusReport, GroupMember, GroupView, NodeRow, RebalanceJob
-from appliance.ha.model.links import Linked, LinkSeen
+from appliance.ha.model.linked.citus import CitusReport, GroupMember, GroupView, NodeRow, RebalanceJob
+from appliance.ha.model.linked.links import Linked, LinkSeen
 from appliance.ha.model.reports import ReportSeen
 from tests.unit.api.building import published, seen
 from tests.unit.api.sites import MEMBERS

@@ -7,9 +7,9 @@ from appliance.cluster.sites.values import Cause, Site, SiteCard, Term
 from appliance.cluster.standby.steps import bootstrapped
 from appliance.cluster.standby.values import Source
 from appliance.cluster.values import LeaseStatus, Position
-from appliance.ha.model.links import Linked, LinkSeen, Progress, SiteSeen
+from appliance.ha.model.linked.links import Linked, LinkSeen, Progress, SiteSeen
+from appliance.ha.model.linked.source import SourceReport
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.source import SourceReport
 from tests.unit.api.building import LSN, MIB, published, report, seen, state
 
 MEMBERS = {

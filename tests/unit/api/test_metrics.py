@@ -11,7 +11,7 @@ from appliance.api.metrics import metrics
 from appliance.cluster.config import Policy
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.values import NodeRole, SyncSet, SyncVersion
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import DirectorySeen
 from tests.unit.api.building import LSN, TAKEN_S, ask, member, published, report, seen, standby, state
 

@@ -13,11 +13,11 @@ from appliance.cluster.backup.values import Attempt, Backup, Backups, Catalog, W
 from appliance.cluster.config import Policy
 from appliance.cluster.records import RouterToken
 from appliance.cluster.sites.values import SiteFailover
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
 from appliance.ha.model.load import Load
 from appliance.ha.model.observation import Alert, Backlog
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
 from appliance.ha.model.reports import ReportSeen, RoutersSeen
-from appliance.ha.model.session_module import SessionModuleSeen
 from tests.unit.api.building import LSN, published, report
 from tests.unit.api.citus import sharded
 from tests.unit.api.page.test_standby import following

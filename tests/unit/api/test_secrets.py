@@ -12,9 +12,10 @@ from appliance.cluster.apply import apply
 from appliance.cluster.commands import SetConfig
 from appliance.cluster.records import ApiToken, Right
 from appliance.cluster.redaction import HIDDEN, is_redacted
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.checks import Check
 from appliance.ha.model.observation import Drift, Pending
-from appliance.status.snapshot import LogLine, OperatorAnswer
+from appliance.status.snapshot import LogLine
 from tests.unit.api.building import published, report, state
 
 COMMAND = "AZURE_STORAGE_KEY=FAKE1 WALG_LIBSODIUM_KEY=FAKE2 sshpass -p FAKE3 push --password FAKE4 -u bob:FAKE5 %p"

@@ -7,7 +7,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from appliance.api.http.prometheus import Page
 from appliance.api.patroni.documents import HEALTH_TAGS_BYTES
-from appliance.status.snapshot import OperatorAnswer
+from appliance.ha.leader.operator_request import OperatorAnswer
 from tests.unit.api.building import member, published, seen, state
 from tests.unit.texts import controls_in, texts
 

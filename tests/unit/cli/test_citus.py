@@ -19,7 +19,7 @@ from appliance.cli.handlers.dsn import Form
 from appliance.cli.top.drawing import _group
 from appliance.config.model import NodeConfig
 from appliance.features.citus.page import citus_shown
-from appliance.ha.model.citus import GroupMember, GroupView
+from appliance.ha.model.linked.citus import GroupMember, GroupView
 from appliance.postgres.config.settings import CA_BUNDLE
 from appliance.status.feature_views import CitusView
 

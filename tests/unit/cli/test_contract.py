@@ -19,9 +19,9 @@ from appliance.cluster.commands import SetConfig, StartOperation
 from appliance.cluster.links.values import LinkKind
 from appliance.cluster.records import OperationKind
 from appliance.features.link.token import Ticket
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.observation import Drift
 from appliance.ha.model.reports import SlotSeen
-from appliance.status.snapshot import OperatorAnswer
 from tests.unit.cluster import sites, standbys
 
 CHANGES = [

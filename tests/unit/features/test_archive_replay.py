@@ -11,7 +11,7 @@ from appliance.cluster.values import Position
 from appliance.features.archive_replay.stall import ReplayStall
 from appliance.ha.agent.failed_replay import DiscardFetchedWal, give_up_replay
 from appliance.ha.model.activity import Activity, Work
-from appliance.ha.model.archive_search import REPLAY_STALL_S
+from appliance.ha.model.backup.archive_search import REPLAY_STALL_S
 from appliance.ha.model.observation import FailedStart, Notes
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.wal import search_limit

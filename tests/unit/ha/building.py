@@ -9,7 +9,7 @@ from appliance.cluster.names import slot_name
 from appliance.cluster.records import Operation, OperationKind, Phase, Step
 from appliance.cluster.values import Appointment, LeaseStatus, Position, Timeline
 from appliance.frozen import replace
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.health import Fault, Health
 from appliance.ha.model.observation import (
     DirectorySeen,

@@ -8,8 +8,8 @@ from appliance.frozen import replace
 from appliance.ha.leader.plan import plan, relieve
 from appliance.ha.leader.sites.takeover import takes_over
 from appliance.ha.leader.unfit_primary import leave_unfit_primary
-from appliance.ha.model.copies import sound_members
-from appliance.ha.model.storage import successors
+from appliance.ha.model.disk.copies import sound_members
+from appliance.ha.model.disk.storage import successors
 from tests.unit.cluster.building import REST, state, synchronous, with_members
 from tests.unit.features.sites.building import STANDBYS, linked, lost
 from tests.unit.features.sites.test_rules import STANDING_BY

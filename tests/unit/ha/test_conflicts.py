@@ -28,9 +28,9 @@ from appliance.ha.leader.operations import KINDS, spec_of
 from appliance.ha.leader.plan import plan
 from appliance.ha.leader.rolling import MISSED_S, begin_scheduled
 from appliance.ha.model import conflicts, requests
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
 from appliance.ha.model.conflicts import Outcome
-from appliance.ha.model.links import Progress
+from appliance.ha.model.linked.links import Progress
 from appliance.ha.model.observation import LostSeen
 from appliance.ha.model.replicas import Replicas
 from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen

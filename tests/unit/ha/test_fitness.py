@@ -14,9 +14,9 @@ from appliance.ha.explain import explain
 from appliance.ha.leader.sites.progress import progress_of
 from appliance.ha.leader.unfit_primary import leave_unfit_primary
 from appliance.ha.model.checks import refusal
+from appliance.ha.model.disk.storage import lacks_room, least_room
 from appliance.ha.model.health import Health
 from appliance.ha.model.observation import FailedLogins, PlaceSeen, PostmasterSeen, StorageSeen
-from appliance.ha.model.storage import lacks_room, least_room
 from tests.unit.cluster import sites
 from tests.unit.cluster.building import LSN, state, synchronous
 from tests.unit.ha.building import FIT, POLICY, UNFIT, heard, primary, report, situation, standby

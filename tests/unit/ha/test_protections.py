@@ -15,7 +15,7 @@ from appliance.ha.admission.protections import change_checks, lost_protections
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model import protections
 from appliance.ha.model.commit_wait import CommitWait
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.host_setup import HostSetup
 from appliance.ha.model.protections import PROTECTIONS, Host, Subject
 from appliance.ha.model.replicas import Replicas

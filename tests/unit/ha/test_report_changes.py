@@ -3,7 +3,7 @@
 import pytest
 
 from appliance.frozen import frozen, replace
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Notes, SenderSeen
 from appliance.ha.model.report_changes import Statistic, changes_of
 from appliance.ha.model.reports import Report, alike, differs_urgently

@@ -10,10 +10,10 @@ from appliance.frozen import replace
 from appliance.ha.agent.decide import decide
 from appliance.ha.leader.plan import plan
 from appliance.ha.model.actions import ApplySettings, Checkpoint
-from appliance.ha.model.archiving import ARCHIVE_SLOT
-from appliance.ha.model.links import FEEDBACK_SLOT, SITE_SLOT
+from appliance.ha.model.backup.archiving import ARCHIVE_SLOT
+from appliance.ha.model.disk.storage import MIB, Room, refusing
+from appliance.ha.model.linked.links import FEEDBACK_SLOT, SITE_SLOT
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
-from appliance.ha.model.storage import MIB, Room, refusing
 from appliance.ha.slots.actions import AdvanceSlots, CreateSlots, DropSlots
 from tests.unit.cluster import sites
 from tests.unit.cluster.building import LSN, NAMES, Tape, member, state, with_members

@@ -3,8 +3,8 @@
 import pytest
 
 from appliance.ha.election.sync_selection import wanted_now
+from appliance.ha.model.disk.storage import hung_after_s, successors
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
-from appliance.ha.model.storage import hung_after_s, successors
 from tests.unit.cluster.building import synchronous
 from tests.unit.ha.building import GOES_ON_ALONE, WAITING, heard, report, situation, streaming
 

@@ -12,9 +12,9 @@ from appliance.ha.leader.plan import plan
 from appliance.ha.leader.raft_membership import ChangeRole, next_change
 from appliance.ha.model.actions import ApplySettings, Follow, MarkWal
 from appliance.ha.model.checks import refusal
+from appliance.ha.model.disk.slow_disk import has_slow_journal
 from appliance.ha.model.observation import PlaceSeen, StorageSeen, SyncProgress
 from appliance.ha.model.replicas import Replicas
-from appliance.ha.model.slow_disk import has_slow_journal
 from tests.unit.cluster.building import contested, member, state, synchronous, vacant, vote, with_members
 from tests.unit.ha.building import ALL, JOINT, WAITING, heard, instance, primary, report, situation, streaming, voter
 

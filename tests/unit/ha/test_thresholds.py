@@ -12,10 +12,10 @@ from appliance.ha.agent.startup import start_standby
 from appliance.ha.agent.storage import give_up_stalled, restart_for_logins
 from appliance.ha.election.eligibility import candidate_checks
 from appliance.ha.election.ranking import would_appoint
-from appliance.ha.model import storage
 from appliance.ha.model.actions import StartStandby
 from appliance.ha.model.activity import Activity, Work
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
+from appliance.ha.model.disk import storage
 from appliance.ha.model.lag import replay_left_s
 from appliance.ha.model.observation import (
     Backlog,

@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
 from appliance.ha.model.requests import Bootstrap, Switchover
 from appliance.node.gateway import NodeGateway, PeerHandler
 from appliance.node.leader.coordinator import Coordinator
@@ -17,7 +18,6 @@ from appliance.node.leader.request_handler import RequestHandler
 from appliance.node.membership.join_server import JoinServer
 from appliance.node.runtime.rpc import SendReport, decode, encode
 from appliance.postgres.util.binaries import Binaries
-from appliance.status.snapshot import OperatorAnswer, OperatorRequest
 from raft import ConnectionLost, Member, Members, PeerUnreachable, RequestTimeout
 from raft.net.requests import Handlers
 from tests.unit.cluster.building import state

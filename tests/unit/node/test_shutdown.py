@@ -10,13 +10,13 @@ import pytest
 
 from appliance.cluster.records import Phase
 from appliance.cluster.values import LeaseStatus, Position
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.observation import Notes
 from appliance.ha.model.requests import Switchover
 from appliance.node import shutdown
 from appliance.node.agent.shutdown_intent import ShutdownIntent
 from appliance.node.runtime.local_state import NotesFile
 from appliance.node.shutdown import Shutdown, stop_everything
-from appliance.status.snapshot import OperatorAnswer
 from raft import Members
 from raft.members import Member
 from tests.unit.cluster.building import LSN, state, sync, synchronous

@@ -7,7 +7,7 @@ import pytest
 from appliance.cluster.causes import PrimaryStop
 from appliance.cluster.records import Change, ElectionFacts, HistoryEntry, Lost
 from appliance.cluster.values import Position
-from appliance.ha.model.kept import KeptDirectory
+from appliance.ha.model.linked.kept import KeptDirectory
 from appliance.status.history import NO_LOSS, LossView, changes
 
 START = Position(2, 1000)

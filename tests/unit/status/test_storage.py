@@ -6,9 +6,9 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from appliance.api.metrics import metrics
+from appliance.ha.model.disk.storage import hung_after_s
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.storage import hung_after_s
 from appliance.status.current import CurrentStatus
 from appliance.status.findings import findings
 from tests.unit.api.building import TAKEN_S, instance, published, report, seen

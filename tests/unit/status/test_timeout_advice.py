@@ -6,8 +6,8 @@ import pytest
 
 from appliance.api.metrics import metrics
 from appliance.cluster.config import Policy, read_policy
+from appliance.ha.model.disk.stalls import Stalls
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.stalls import Stalls
 from appliance.status.current import CurrentStatus
 from appliance.status.doctor import checkup
 from appliance.status.timeout_advice import OUTAGE_S, advised_settings

@@ -10,7 +10,7 @@ from appliance.cli.term.output import say
 from appliance.cluster.names import slot_name
 from appliance.features.adopt.managers import host
 from appliance.features.adopt.server import local_conninfo
-from appliance.ha.model.archiving import ARCHIVE_SLOT
+from appliance.ha.model.backup.archiving import ARCHIVE_SLOT
 from appliance.postgres.client.connection import Row, SqlConnection
 from appliance.postgres.util.errors import PostgresError
 

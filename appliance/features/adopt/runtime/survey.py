@@ -19,7 +19,7 @@ from appliance.features.adopt.runtime.losses import host_settings, losses, pendi
 from appliance.features.adopt.server import Server, read_server
 from appliance.frozen import replace
 from appliance.ha.model.checks import Check
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.postgres.client.foreign_server import synchronous_rule
 from appliance.postgres.config.check_settings import objections
 from appliance.postgres.config.settings import Settings, effective, server_environment, version_defaults

@@ -12,7 +12,7 @@ from appliance.cluster.config_parsers import ConfigError, size_bytes
 from appliance.cluster.pg_syntax import conf_settings
 from appliance.features.backup.jobs.specs import Site
 from appliance.features.backup.repository import Contents
-from appliance.ha.model.free_space import kept_for_server
+from appliance.ha.model.disk.free_space import kept_for_server
 from appliance.postgres.config.include import INCLUDE_FILE
 from appliance.postgres.datadir.swap import discarded, is_offered, location_of, new_copy
 from appliance.postgres.util import disk_space

@@ -25,8 +25,8 @@ from appliance.features.backup.second import of_repository
 from appliance.features.backup.soundness import FOREIGN
 from appliance.features.backup.windows import History
 from appliance.frozen import replace
+from appliance.ha.model.disk.storage import YIELD_FLOORS, hoards, wal_floors
 from appliance.ha.model.observation import Alert
-from appliance.ha.model.storage import YIELD_FLOORS, hoards, wal_floors
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.datadir.directory import inspect

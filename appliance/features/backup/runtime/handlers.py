@@ -5,7 +5,7 @@ from appliance.features.backup.jobs import specs
 from appliance.features.backup.runtime.context import MODULE, listing_of
 from appliance.frozen import replace
 from appliance.ha.agent.replacement import has_consent
-from appliance.ha.model.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
+from appliance.ha.model.backup.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
 from appliance.node.agent.action_context import ActionContext, Handlers
 from appliance.node.runtime.local_state import new_incarnation
 from appliance.postgres.jobs.specs import encode

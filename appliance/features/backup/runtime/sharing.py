@@ -8,7 +8,7 @@ from appliance.cluster.values import NodeRole
 from appliance.features.backup.jobs.specs import Listing, ListRepository
 from appliance.features.backup.rules.messages import FindStanza
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, ask
-from appliance.ha.model.links import Progress
+from appliance.ha.model.linked.links import Progress
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.snapshot import NodeSnapshot
 

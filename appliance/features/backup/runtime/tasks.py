@@ -28,7 +28,7 @@ from appliance.features.backup.second import of_repository
 from appliance.frozen import replace
 from appliance.ha.agent.restore import is_given_up
 from appliance.ha.leader.backup_members import archiving_primary
-from appliance.ha.model.free_space import most_data_bytes, spare_bytes
+from appliance.ha.model.disk.free_space import most_data_bytes, spare_bytes
 from appliance.ha.model.observation import JobSeen
 from appliance.node.features.majority_clock import MajorityClock
 from appliance.node.runtime.clock import boottime_s, wall_s

@@ -11,8 +11,8 @@ from appliance.features.backup.runtime.context import ask
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check, not_verified
-from appliance.ha.model.copies import why_needed
-from appliance.ha.model.free_space import floor_bytes
+from appliance.ha.model.disk.copies import why_needed
+from appliance.ha.model.disk.free_space import floor_bytes
 from appliance.ha.model.reports import FRESH_S, Report
 from appliance.node.runtime.cluster_access import ClusterAccess
 

@@ -14,8 +14,8 @@ from appliance.cluster.links.card import card_of
 from appliance.cluster.links.values import Card
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
-from appliance.ha.model.citus import NodeRow
-from appliance.ha.model.links import LinkSeen
+from appliance.ha.model.linked.citus import NodeRow
+from appliance.ha.model.linked.links import LinkSeen
 
 Address = tuple[str, int]
 

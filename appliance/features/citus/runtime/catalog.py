@@ -1,7 +1,7 @@
 """Read Citus' catalog. No query here waits for a user's table or for another group."""
 
 from appliance.features.citus.runtime.session import Session
-from appliance.ha.model.citus import NodeRow, RebalanceJob
+from appliance.ha.model.linked.citus import NodeRow, RebalanceJob
 
 _ROWS = """
 SELECT nodeid, groupid, CASE nodecluster WHEN 'default' THEN noderole::text ELSE 'other' END, nodename, nodeport,

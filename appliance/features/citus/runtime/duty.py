@@ -11,7 +11,7 @@ from appliance.config.model import NodeConfig
 from appliance.features.citus.rules.rows import Wanted, wanted_of
 from appliance.features.citus.runtime.session import Sessions
 from appliance.frozen import frozen
-from appliance.ha.model.links import LinkSeen
+from appliance.ha.model.linked.links import LinkSeen
 from appliance.node.features.service import IsCurrent, Job
 from appliance.node.leader.coordinator import PROPOSE_LIMIT_S
 from appliance.node.runtime.clock import boottime_s

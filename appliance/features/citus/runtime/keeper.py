@@ -15,7 +15,7 @@ from appliance.features.citus.runtime import catalog, rebalance
 from appliance.features.citus.runtime.duty import Duty, Round, Shared
 from appliance.features.citus.runtime.session import Session
 from appliance.frozen import replace
-from appliance.ha.model.citus import CitusReport
+from appliance.ha.model.linked.citus import CitusReport
 from appliance.node.instance.citus_access import TRUST, Access
 from appliance.node.leader.coordinator import Watch
 from appliance.node.runtime.clock import boottime_s

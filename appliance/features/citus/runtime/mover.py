@@ -16,7 +16,7 @@ from appliance.features.citus.runtime.duty import Duty, Round, Shared
 from appliance.features.citus.runtime.session import Session
 from appliance.features.link.messages import AskHold
 from appliance.frozen import frozen
-from appliance.ha.model.citus import HoldSeen
+from appliance.ha.model.linked.citus import HoldSeen
 from appliance.postgres.client.primary_session import reason
 from appliance.postgres.util.errors import PostgresError
 

@@ -34,8 +34,8 @@ from appliance.features.link.service import LinkService
 from appliance.frozen import replace
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check
-from appliance.ha.model.citus import GroupView
-from appliance.ha.model.link_messages import Answer, Watch
+from appliance.ha.model.linked.citus import GroupView
+from appliance.ha.model.linked.link_messages import Answer, Watch
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import Report
 from appliance.ha.model.requests import Request

@@ -13,8 +13,8 @@ from appliance.features.sites.arbiter.config import ArbiterConfig
 from appliance.features.sites.arbiter.store import Store
 from appliance.features.sites.rules.arbitration import Record, arbitrate
 from appliance.frozen import replace
-from appliance.ha.model.link_messages import Answer, Watch
-from appliance.ha.model.links import DOWN_S, Arbitration
+from appliance.ha.model.linked.link_messages import Answer, Watch
+from appliance.ha.model.linked.links import DOWN_S, Arbitration
 from appliance.node.runtime.clock import boottime_s, wall_s
 
 _STORE_POSITION_S = 5.0

@@ -27,7 +27,7 @@ from appliance.ha.election.eligibility import leader_candidates, voters
 from appliance.ha.election.other_site import reached_primary, still_runs
 from appliance.ha.leader.sites.progress import best_position, lacking_bytes, progress_of
 from appliance.ha.model import conflicts
-from appliance.ha.model.archive_search import SEARCH_LIMIT_S, archive_checks
+from appliance.ha.model.backup.archive_search import SEARCH_LIMIT_S, archive_checks
 from appliance.ha.model.checks import Check, not_verified
 from appliance.ha.model.conflicts import Conflicts
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S

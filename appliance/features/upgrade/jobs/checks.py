@@ -21,7 +21,7 @@ from appliance.frozen import replace
 from appliance.ha.model import protections
 from appliance.ha.model.checks import Check
 from appliance.ha.model.commit_wait import BUILD, CommitWait
-from appliance.ha.model.free_space import least_stored_bytes
+from appliance.ha.model.disk.free_space import least_stored_bytes
 from appliance.ha.model.protections import Host, Subject
 from appliance.postgres.config import modules
 from appliance.postgres.config.check_values import refused_values

@@ -23,8 +23,8 @@ from appliance.features.upgrade.runtime.host import Host
 from appliance.frozen import replace
 from appliance.ha.model.checks import Check
 from appliance.ha.model.observation import Alert
+from appliance.ha.model.pooling.session_protection import members_need_module
 from appliance.ha.model.reports import Report
-from appliance.ha.model.session_protection import members_need_module
 from appliance.ha.model.upgrade import UpgradeStep as Step
 from appliance.node.features.service import Job, Node, Runtime, Service
 from appliance.node.features.transfer import read_piece

@@ -11,7 +11,7 @@ from appliance.frozen import replace
 from appliance.ha.election.eligibility import leader_candidates
 from appliance.ha.election.fitness import faults
 from appliance.ha.model.lag import describe_replay, replays_slowly
-from appliance.ha.model.links import Progress
+from appliance.ha.model.linked.links import Progress
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
 

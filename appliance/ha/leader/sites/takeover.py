@@ -11,7 +11,7 @@ from appliance.cluster.state import ClusterState
 from appliance.ha.agent.sites import is_up
 from appliance.ha.election.other_site import reached_primary
 from appliance.ha.leader.sites.progress import best_position, lacking_bytes
-from appliance.ha.model.links import Linked
+from appliance.ha.model.linked.links import Linked
 from appliance.ha.model.reports import ReportSeen
 
 

@@ -8,9 +8,9 @@ from collections import deque
 from collections.abc import Collection, Mapping
 
 from appliance.frozen import frozen
-from appliance.ha.model.free_space import floor_bytes
+from appliance.ha.model.disk.free_space import floor_bytes
+from appliance.ha.model.disk.storage import MIB, places
 from appliance.ha.model.reports import Report
-from appliance.ha.model.storage import MIB, places
 
 _WINDOW_S = 0.5
 _REACTION_S = 0.15

@@ -7,9 +7,9 @@ from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.agent.restore import is_given_up
 from appliance.ha.agent.upstream import needs_archive
-from appliance.ha.model.copies import sound_members
+from appliance.ha.model.disk.copies import sound_members
+from appliance.ha.model.disk.rebuild import RebuildSeen
 from appliance.ha.model.observation import Observation
-from appliance.ha.model.rebuild import RebuildSeen
 from appliance.ha.model.reports import ReportSeen
 from appliance.node.instance.watches.wal import WalWatch
 from appliance.postgres.util.binaries import Binaries

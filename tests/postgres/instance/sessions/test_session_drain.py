@@ -9,7 +9,7 @@ import pytest
 
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.frozen import replace
-from appliance.ha.model.session_module import SessionModuleSeen
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
 from appliance.node.routing import drain
 from tests.lab.host import wait_until
 from tests.unit.api.building import published

@@ -11,7 +11,7 @@ from appliance.cluster.api_tokens import digest, told
 from appliance.cluster.commands import AddApiToken, DropApiToken
 from appliance.cluster.records import ApiToken, Right
 from appliance.frozen import replace
-from appliance.status.snapshot import OperatorAnswer
+from appliance.ha.leader.operator_request import OperatorAnswer
 from tests.unit.api.building import Node
 from tests.unit.cluster.backups import after
 

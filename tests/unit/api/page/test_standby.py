@@ -11,8 +11,8 @@ from appliance.cluster.standby.commands import ElectAfterDrain
 from appliance.cluster.standby.steps import bootstrapped, configured, step
 from appliance.cluster.standby.values import Source, StandbyCluster, StandbyStage
 from appliance.cluster.values import LeaseStatus
+from appliance.ha.model.linked.source import SourceReport
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.source import SourceReport
 from tests.unit.api.building import LSN, MIB, TAKEN_S, published, report, state
 
 SOURCE = Source(("east1:5432", "east2:5432"))

@@ -8,7 +8,7 @@ from appliance.api.patroni.documents import cluster_document, history_document, 
 from appliance.cluster.config import Policy
 from appliance.cluster.records import Change, Config, HistoryEntry
 from appliance.cluster.values import LeaseStatus, NodeRole, SyncSet, SyncVersion, Timeline
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import DirectorySeen, Pending
 from appliance.ha.model.reports import ReportSeen
 from tests.unit.api.building import HISTORY, LSN, TAKEN_S, member, published, report, seen, standby, state, witness

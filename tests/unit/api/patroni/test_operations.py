@@ -11,8 +11,8 @@ from appliance.cluster.records import Phase, RestartWish
 from appliance.cluster.state import FORMAT
 from appliance.cluster.values import Rest
 from appliance.features.reload.rules import ReloadRequest
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.requests import Cancel, Configure, Failover, Reinit, Restart, Switchover
-from appliance.status.snapshot import OperatorAnswer
 from tests.unit.api.building import ending
 
 LATER = "2099-12-01T02:00:00+01:00"

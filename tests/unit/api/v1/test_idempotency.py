@@ -10,10 +10,10 @@ from appliance.api.patroni import operations as patroni
 from appliance.api.v1 import operations
 from appliance.cluster.records import RestartWish
 from appliance.ha.admission.idempotency import digest_of
+from appliance.ha.leader.operator_request import OperatorRequest
 from appliance.ha.model.requests import Pause, Restart, Tag
 from appliance.node.leader.request_handler import RequestHandler
 from appliance.node.runtime.rpc import decode, encode
-from appliance.status.snapshot import OperatorRequest
 from raft import Refused
 from tests.unit.cluster.building import state
 from tests.unit.node.building import done

@@ -11,9 +11,9 @@ from appliance.api import middleware
 from appliance.api.http import dispatcher as desk_module
 from appliance.cluster.records import AcceptedLoss, Phase
 from appliance.cluster.values import FailedBootstrap, Position
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.checks import Check
 from appliance.ha.model.requests import Bootstrap, Configure, Failover, Remove, Switchover, TransferRaft
-from appliance.status.snapshot import OperatorAnswer
 from tests.harness.load import largest_bodies
 from tests.unit.api.building import ask, published, seen
 

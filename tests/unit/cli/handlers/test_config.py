@@ -10,9 +10,9 @@ from appliance.cluster.config import read_policy
 from appliance.cluster.config_defaults import with_defaults
 from appliance.cluster.records import Config
 from appliance.cluster.redaction import restored
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.checks import Check
 from appliance.ha.model.requests import Configure
-from appliance.status.snapshot import OperatorAnswer
 
 PARAMETERS = {"postgresql": {"parameters": {"work_mem": "8MB"}}}
 

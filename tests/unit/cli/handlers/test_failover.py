@@ -13,9 +13,9 @@ import pytest
 from appliance.cluster.records import AcceptedLoss, Change, HistoryEntry, Lost, Standstill
 from appliance.cluster.values import LeaseStatus, Position
 from appliance.ha.election.candidates import prospect
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.checks import Check
 from appliance.ha.model.requests import Failover
-from appliance.status.snapshot import OperatorAnswer
 from tests.unit.cluster.building import AT, LSN, contested, sync, vacant
 from tests.unit.ha.building import POLICY, WAITING, heard, report
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from appliance.cluster.values import Position
-from appliance.ha.model.kept import Kept, KeptDirectory
-from appliance.ha.model.links import Progress, SiteSeen
+from appliance.ha.model.linked.kept import Kept, KeptDirectory
+from appliance.ha.model.linked.links import Progress, SiteSeen
 from tests.unit.api.building import published, seen
 from tests.unit.api.sites import linked
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from appliance.cluster.values import Rest
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.requests import Maintain, Pause, Resume, Tag
-from appliance.status.snapshot import OperatorAnswer
 
 
 def change(node, **changes):

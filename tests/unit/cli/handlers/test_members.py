@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.checks import Check
 from appliance.ha.model.requests import Remove
-from appliance.status.snapshot import OperatorAnswer, ReplicaSeen
+from appliance.status.snapshot import ReplicaSeen
 from tests.unit.api.building import VOTERS
 
 RUNS = Check("member.running", "pg3", False, "its PostgreSQL runs: stop its node (SIGINT) first, or say --force")

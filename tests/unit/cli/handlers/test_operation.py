@@ -17,9 +17,9 @@ from appliance.cli.client.http import call
 from appliance.cli.handlers import operation as change
 from appliance.cluster.records import Phase, PhaseMark
 from appliance.cluster.values import FailedBootstrap
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.checks import Check
 from appliance.ha.model.requests import Bootstrap, Switchover
-from appliance.status.snapshot import OperatorAnswer
 from tests.unit.cli.conftest import TOKEN
 
 ROOT = Path(__file__).parents[4]

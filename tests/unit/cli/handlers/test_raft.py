@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.checks import Check
 from appliance.ha.model.requests import TransferRaft
-from appliance.status.snapshot import OperatorAnswer
 from tests.unit.api.building import raft_view
 from tests.unit.cli.conftest import TOKEN
 

@@ -6,8 +6,8 @@ import pytest
 
 from appliance.cluster.records import Phase, RestartWish
 from appliance.features.reload.rules import ReloadRequest
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.requests import Cancel, Reinit, Restart
-from appliance.status.snapshot import OperatorAnswer
 from tests.unit.api.building import ending
 
 

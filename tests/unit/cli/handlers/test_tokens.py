@@ -6,8 +6,8 @@ from dataclasses import replace
 
 from appliance.cluster.api_tokens import owner
 from appliance.cluster.records import Right
+from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.requests import GiveToken, RevokeToken
-from appliance.status.snapshot import OperatorAnswer
 
 
 def given(node):

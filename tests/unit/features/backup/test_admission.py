@@ -15,7 +15,7 @@ from appliance.features.backup.runtime.way_back import ways_back
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.leader.backup_members import drill_member
 from appliance.ha.leader.operations import spec_of
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
 from appliance.ha.model.replicas import Replicas
 from appliance.ha.model.requests import Pause

@@ -22,9 +22,9 @@ from appliance.ha.model.actions import (
     StopPostgres,
 )
 from appliance.ha.model.activity import STALL_LIMIT_S
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
+from appliance.ha.model.backup.restore_actions import InstallRestored
 from appliance.ha.model.observation import FailedCheckpoint, Notes, PlaceSeen, StorageSeen
-from appliance.ha.model.restore_actions import InstallRestored
 from tests.unit.cluster import backups
 from tests.unit.cluster.backups import STAGED, after, restored, staging, stopping
 from tests.unit.cluster.building import AT, LSN, REST, state, working

@@ -23,7 +23,7 @@ from appliance.cluster.values import ASYNCHRONOUS, Vote
 from appliance.ha.leader.backup_schedule import LOST_S, begin_task, planned_key
 from appliance.ha.leader.plan import plan
 from appliance.ha.leader.restore import _STOP_LIMIT_S as STOP_LIMIT_S
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
 from tests.unit.cluster.backups import (
     CATALOG,
     NOW_S,

@@ -11,7 +11,7 @@ from appliance.cluster.backup.values import Attempt, Gap
 from appliance.cluster.causes import Failure
 from appliance.cluster.config import read_policy
 from appliance.cluster.records import Config
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
 from appliance.ha.model.observation import Pending
 from appliance.status.cluster import cluster_view
 from appliance.status.current import CurrentStatus

@@ -11,7 +11,7 @@ from appliance.config.model import NodeConfig
 from appliance.features.backup.runtime.archive import awaits_inherited
 from appliance.features.backup.runtime.context import Context
 from appliance.features.backup.runtime.tasks import TaskRunner
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
 from appliance.postgres.datadir.swap import new_copy
 from appliance.postgres.jobs.runner import Job
 from appliance.postgres.util.binaries import find

@@ -20,8 +20,8 @@ from appliance.features.citus.rules.rows import (
     registration,
     wanted_of,
 )
-from appliance.ha.model.citus import NodeRow
-from appliance.ha.model.links import LinkSeen
+from appliance.ha.model.linked.citus import NodeRow
+from appliance.ha.model.linked.links import LinkSeen
 from tests.unit.cluster import citus
 from tests.unit.cluster.building import state
 from tests.unit.cluster.zones import after

@@ -15,8 +15,8 @@ from appliance.config.model import NodeConfig
 from appliance.features.citus.rules.secondary import choose_secondary
 from appliance.features.citus.status import citus_findings, citus_notices
 from appliance.ha.leader.switchover import advance_operation
-from appliance.ha.model.citus import CitusReport, GroupView, HoldSeen, NodeRow
-from appliance.ha.model.links import Linked, LinkSeen
+from appliance.ha.model.linked.citus import CitusReport, GroupView, HoldSeen, NodeRow
+from appliance.ha.model.linked.links import Linked, LinkSeen
 from appliance.ha.model.load import Load
 from appliance.ha.model.observation import Alert
 from appliance.ha.model.reports import ReportSeen

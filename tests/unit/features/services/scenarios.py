@@ -48,12 +48,12 @@ from appliance.features.upgrade.runtime.host import Host
 from appliance.features.withdrawals import catalog as withdrawal_catalog
 from appliance.features.withdrawals import rules as withdrawal_rules
 from appliance.frozen import replace
-from appliance.ha.model.archiving import Archived
-from appliance.ha.model.citus import CitusReport, NodeRow
-from appliance.ha.model.link_messages import Answer
-from appliance.ha.model.links import DOWN_S, Progress
+from appliance.ha.model.backup.archiving import Archived
+from appliance.ha.model.linked.citus import CitusReport, NodeRow
+from appliance.ha.model.linked.link_messages import Answer
+from appliance.ha.model.linked.links import DOWN_S, Progress
 from appliance.ha.model.observation import LeaseSeen
-from appliance.ha.model.session_module import PINS_SINCE_REVISION, SessionModuleSeen
+from appliance.ha.model.pooling.session_module import PINS_SINCE_REVISION, SessionModuleSeen
 from appliance.ha.model.upgrade import UpgradeStep
 from appliance.node.instance import upgrade_steps
 from appliance.node.instance.citus_access import Access

@@ -19,7 +19,7 @@ from appliance.features.citus.runtime import catalog, hold_request, locks, mover
 from appliance.features.link.messages import AskHold, AskPasswords, LinkError
 from appliance.features.slots.runtime import sql
 from appliance.frozen import replace
-from appliance.ha.model.citus import HoldSeen
+from appliance.ha.model.linked.citus import HoldSeen
 from appliance.ha.model.upgrade import UpgradeStep
 from appliance.ha.model.waiting import ProgressClock
 from appliance.node.agent.password_sync import PasswordSync

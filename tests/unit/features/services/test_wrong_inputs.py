@@ -19,7 +19,7 @@ from appliance.features.citus.runtime.keeper import Keeper
 from appliance.features.link.messages import AskPasswords, LinkError, Passwords
 from appliance.features.slots.runtime import sql
 from appliance.frozen import replace
-from appliance.ha.model.archiving import Archived
+from appliance.ha.model.backup.archiving import Archived
 from appliance.ha.model.logical_slots import LogicalReport
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
 from appliance.postgres.config.credentials import Credentials

@@ -7,7 +7,7 @@ from appliance.cluster.json_values import to_json
 from appliance.features.sessions import clients, counts
 from appliance.features.sessions.text import client_lines
 from appliance.frozen import replace
-from appliance.ha.model.pooled_clients import ClientCount, FullPool, PooledClients
+from appliance.ha.model.pooling.pooled_clients import ClientCount, FullPool, PooledClients
 from appliance.ha.model.reports import alike
 from appliance.node.agent.reporter import _news
 from appliance.status.current import CurrentStatus

@@ -5,8 +5,8 @@ from appliance.cluster.commands import SetConfig
 from appliance.cluster.config import Policy
 from appliance.features.router.view import view_of
 from appliance.frozen import replace
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.node.routing.sessions import PoolOptions, connect_option, tracked_parameters
 from appliance.node.routing.targets import destination
 from appliance.status.current import CurrentStatus

@@ -12,8 +12,8 @@ from appliance.frozen import replace
 from appliance.ha.election.eligibility import switchover_checks
 from appliance.ha.model.checks import refusal
 from appliance.ha.model.health import Health
-from appliance.ha.model.session_module import SessionModuleSeen
-from appliance.ha.model.session_protection import members_need_module, with_missing_module
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
+from appliance.ha.model.pooling.session_protection import members_need_module, with_missing_module
 from appliance.node.routing.sessions import Sessions
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import published

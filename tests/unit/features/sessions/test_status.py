@@ -3,8 +3,8 @@
 from appliance.cluster.config import Policy
 from appliance.features.sessions.status import findings, notices, view
 from appliance.frozen import replace
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
 from appliance.ha.model.reports import RoutersSeen
-from appliance.ha.model.session_module import SessionModuleSeen
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import published
 

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 from appliance.cluster.config import policy_in_force
 from appliance.cluster.sites.values import Cause, Term
-from appliance.ha.model.links import Arbitration, Linked, LinkSeen, Progress, SiteSeen
+from appliance.ha.model.linked.links import Arbitration, Linked, LinkSeen, Progress, SiteSeen
 from tests.unit.cluster import sites
 from tests.unit.cluster.building import LSN
 from tests.unit.ha.building import heard, report, situation

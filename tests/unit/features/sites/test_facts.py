@@ -28,10 +28,10 @@ from appliance.ha.leader.plan import plan
 from appliance.ha.leader.sites.progress import progress_of
 from appliance.ha.leader.sites.takeover import takes_over
 from appliance.ha.model.actions import Clone, Rewind
-from appliance.ha.model.link_messages import Answer, Watch
-from appliance.ha.model.links import Progress, SiteReport
+from appliance.ha.model.linked.link_messages import Answer, Watch
+from appliance.ha.model.linked.links import Progress, SiteReport
+from appliance.ha.model.linked.source import SourceReport, SourceSeen
 from appliance.ha.model.observation import LostSeen, Notes
-from appliance.ha.model.source import SourceReport, SourceSeen
 from appliance.node.agent.site_evidence import Memory
 from appliance.status.current import CurrentStatus
 from tests.unit.api import sites as snapshots

@@ -23,8 +23,8 @@ from appliance.ha.agent.sites import Evidence, permitted_s
 from appliance.ha.agent.startup import rebuild
 from appliance.ha.leader.plan import plan
 from appliance.ha.leader.sites.takeover import takes_over
-from appliance.ha.model.link_messages import Answer, Watch
-from appliance.ha.model.links import Linked, LinkSeen, Progress
+from appliance.ha.model.linked.link_messages import Answer, Watch
+from appliance.ha.model.linked.links import Linked, LinkSeen, Progress
 from appliance.ha.model.observation import LostSeen
 from appliance.node.agent.site_evidence import Memory
 from tests.unit.cluster import sites

@@ -20,8 +20,8 @@ from appliance.features.link.messages import decode, encode
 from appliance.features.sites import facts
 from appliance.features.sites.rules.admission import ForceRequest
 from appliance.ha.leader.plan import plan
-from appliance.ha.model.link_messages import Answer, Watch
-from appliance.ha.model.links import Progress
+from appliance.ha.model.linked.link_messages import Answer, Watch
+from appliance.ha.model.linked.links import Progress
 from tests.unit.cluster import sites, standbys
 from tests.unit.cluster.zones import after
 from tests.unit.features.sites.building import now

@@ -10,8 +10,8 @@ from appliance.features.standby.rules.admission import FORCE, ForcePromotion
 from appliance.ha.admission.config import check_configure
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import first_failed
+from appliance.ha.model.linked.source import SourceReport
 from appliance.ha.model.requests import Configure
-from appliance.ha.model.source import SourceReport
 from appliance.node.source.drain import Drain
 from appliance.node.source.hosts import Server
 from appliance.node.source.survey import Survey

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from appliance.cluster.config import read_policy
+from appliance.ha.model.linked.source import SourceReport
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.source import SourceReport
 from appliance.status.cluster import cluster_view
 from tests.unit.api.building import published
 from tests.unit.cluster import standbys

@@ -14,8 +14,8 @@ from appliance.cluster.standby.commands import AdoptHistory, ElectAfterDrain, Na
 from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.values import LeaseStatus, Position
 from appliance.ha.leader.plan import plan
+from appliance.ha.model.linked.source import SourceReport
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.source import SourceReport
 from tests.unit.cluster import standbys
 from tests.unit.cluster.building import LSN, NAMES, REST, Tape, vacant, vote
 from tests.unit.cluster.standbys import ANCESTORS, SECTION, configure, demoting, draining, electing, following

@@ -67,7 +67,9 @@ from appliance.ha.model.actions import (
 from appliance.ha.model.activity import Activity, Work
 from appliance.ha.model.adoption import AdoptionSeen
 from appliance.ha.model.adoption_actions import RemoveOriginals, StreamWithoutSlot
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.backup.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.linked.source import SourceSeen
 from appliance.ha.model.logical_slots import Fetch, LogicalSeen
 from appliance.ha.model.observation import (
     DirectorySeen,
@@ -85,8 +87,6 @@ from appliance.ha.model.observation import (
     SyncProgress,
     WatchdogSeen,
 )
-from appliance.ha.model.restore_actions import InstallRestored, RestoreFirst, RestoreStandby
-from appliance.ha.model.source import SourceSeen
 from appliance.ha.model.upgrade import UpgradeStep
 from appliance.ha.slots.actions import AdvanceSlots, ClearSlotXmin, CreateSlots, DropSlots, FetchSlots, PrepareSlots
 from appliance.node.agent.report import make_report

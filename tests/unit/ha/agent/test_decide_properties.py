@@ -29,7 +29,7 @@ from appliance.ha.model.actions import (
     StartStandby,
     StopPostgres,
 )
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.predicates import owns_directory
 from appliance.node.agent.report import make_report
 from tests.suite.seeds import examples

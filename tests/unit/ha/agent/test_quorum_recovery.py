@@ -24,7 +24,7 @@ from appliance.ha.model.actions import (
     StopMode,
     StopPostgres,
 )
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import LeaseSeen, Notes
 from appliance.node.agent.report import make_report
 from tests.unit.cluster.building import LSN, appoint, member, new_state, state, vacant, vote, with_members

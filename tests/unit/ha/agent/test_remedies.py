@@ -9,7 +9,7 @@ from appliance.ha.agent import remedies
 from appliance.ha.agent.alerts import alerts
 from appliance.ha.agent.decide import decide
 from appliance.ha.model.actions import Clone, DiscardReplaced, FinishJob, Rewind, StopMode, StopPostgres
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Notes
 from appliance.ha.model.remedies import Remedy
 from appliance.node.agent.remedy_log import RemedyLog

@@ -24,14 +24,14 @@ from appliance.ha.model.actions import (
     StopMode,
     StopPostgres,
 )
-from appliance.ha.model.archiving import Archived
-from appliance.ha.model.copies import sound_members
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.backup.archiving import Archived
+from appliance.ha.model.backup.restore_actions import RestoreStandby
+from appliance.ha.model.disk.copies import sound_members
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.disk.rebuild import RebuildSeen, Way
+from appliance.ha.model.disk.storage import PlaceSeen, StorageSeen
 from appliance.ha.model.observation import Alert, Notes
-from appliance.ha.model.rebuild import RebuildSeen, Way
 from appliance.ha.model.requests import Reinit
-from appliance.ha.model.restore_actions import RestoreStandby
-from appliance.ha.model.storage import PlaceSeen, StorageSeen
 from appliance.ha.slots.actions import AdvanceSlots
 from tests.unit.cluster.building import BACKUP, LSN, STANZA, SWITCH, state, vacant
 from tests.unit.features.backup.test_admission import refusals

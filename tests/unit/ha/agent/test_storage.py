@@ -15,9 +15,9 @@ from appliance.ha.election.eligibility import failover_checks, switchover_checks
 from appliance.ha.leader.plan import plan
 from appliance.ha.model.actions import ApplySettings, Checkpoint, NoteFenced, Propose, StopMode, StopPostgres
 from appliance.ha.model.checks import refusal
-from appliance.ha.model.free_space import floor_bytes
+from appliance.ha.model.disk.free_space import floor_bytes
+from appliance.ha.model.disk.storage import LITTLE_ROOM, NO_ROOM, ROOM, Room, hung_after_s, level, room, successors
 from appliance.ha.model.observation import FailedCheckpoint, LeaseSeen, Notes, PlaceSeen, StorageSeen, SyncProgress
-from appliance.ha.model.storage import LITTLE_ROOM, NO_ROOM, ROOM, Room, hung_after_s, level, room, successors
 from appliance.ha.slots.actions import AdvanceSlots, DropSlots
 from tests.unit.cluster.building import LSN, SWITCH, member, state, sync, synchronous, vacant, vote, with_members
 from tests.unit.ha.building import (

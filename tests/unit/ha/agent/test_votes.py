@@ -7,7 +7,7 @@ import pytest
 from appliance.cluster.values import LeaseStatus, Position, Vote
 from appliance.ha.agent.decide import wants_lease
 from appliance.ha.agent.votes import cast_vote
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import Notes
 from tests.unit.cluster.building import LSN, member, state, vacant, with_members
 from tests.unit.ha.building import directory, instance, primary, stopped, voter

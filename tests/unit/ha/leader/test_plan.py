@@ -43,8 +43,8 @@ from appliance.ha.election.ranking import TARGET_WAIT_S
 from appliance.ha.leader.failover import VOTES_WAIT_S
 from appliance.ha.leader.plan import NOTE_EVERY_S, RULES, plan
 from appliance.ha.leader.switchover import CHECKPOINT_WAIT_S
-from appliance.ha.model.archiving import Archived
-from appliance.ha.model.links import Linked, LinkSeen
+from appliance.ha.model.backup.archiving import Archived
+from appliance.ha.model.linked.links import Linked, LinkSeen
 from appliance.ha.model.logical_slots import Readiness
 from appliance.ha.model.observation import Notes, WatchdogSeen
 from appliance.ha.model.read_lease import granted_s

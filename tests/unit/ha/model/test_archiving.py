@@ -3,7 +3,7 @@
 import pytest
 
 from appliance.cluster.values import Timeline
-from appliance.ha.model.archiving import Archived, combined
+from appliance.ha.model.backup.archiving import Archived, combined
 
 TIMELINES = (Timeline(1, 1, "pg1", 0, 0), Timeline(2, 2, "pg2", 1, 400), Timeline(3, 3, "pg3", 1, 500))
 

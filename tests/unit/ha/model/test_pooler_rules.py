@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from appliance.ha.model.pooler_rules import pooler_rules
+from appliance.ha.model.pooling.pooler_rules import pooler_rules
 
 PASSWORD = "scram-sha-256"
 NOBODY = ["host all all 0.0.0.0/0 reject", "host all all ::/0 reject"]

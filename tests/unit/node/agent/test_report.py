@@ -6,7 +6,7 @@ import pytest
 
 from appliance.cluster.state import FORMAT
 from appliance.cluster.values import NodeRole
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import PostmasterSeen
 from appliance.ha.model.reports import Report
 from appliance.node.agent.report import make_report, status

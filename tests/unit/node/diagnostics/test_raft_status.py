@@ -5,10 +5,10 @@ from datetime import UTC, datetime
 
 import pytest
 
+from appliance.ha.leader.operator_request import OperatorRequest
 from appliance.ha.model.requests import TransferRaft
 from appliance.node.diagnostics.raft_status import raft_view
 from appliance.node.leader.request_handler import RequestHandler
-from appliance.status.snapshot import OperatorRequest
 from raft import Applied, HeardRefusal, Member, Members, PeerStatus, Refused, ReplicaStatus, Unknown
 from raft.tls import CertificateStatus
 from tests.unit.cluster.building import state

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from appliance.ha.model.stalls import KEPT_DAYS, Stalls
+from appliance.ha.model.disk.stalls import KEPT_DAYS, Stalls
 from appliance.node.diagnostics.stall_history import FILE_NAME, StallHistory
 
 DAY_S = 86400

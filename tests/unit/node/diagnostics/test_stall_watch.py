@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from appliance.cluster.config import Policy
+from appliance.ha.model.disk.stalls import Stalls
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
-from appliance.ha.model.stalls import Stalls
 from appliance.node.diagnostics.stall_watch import StallWatch
 from appliance.node.runtime.rpc import ReportAnswer
 from tests.unit.cluster.building import state

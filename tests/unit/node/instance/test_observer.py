@@ -12,11 +12,11 @@ from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Election
 from appliance.guard.client import Postmaster
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.model.disk.directory_kind import DirectoryKind
+from appliance.ha.model.linked.source import NO_SOURCE
 from appliance.ha.model.logical_slots import NO_LOGICAL
 from appliance.ha.model.observation import Notes
 from appliance.ha.model.predicates import strange
-from appliance.ha.model.source import NO_SOURCE
 from appliance.node.instance import observer as module
 from appliance.node.instance import reader
 from appliance.node.instance.commit_wait import CommitWaitModule

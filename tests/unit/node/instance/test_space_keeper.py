@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from appliance.ha.model.disk.storage import MIB
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
-from appliance.ha.model.storage import MIB
 from appliance.node.instance.space_keeper import streaming_standbys
 from appliance.node.instance.watches.fillers import FillerWatch, Sample
 from tests.unit.ha.building import heard, instance, primary, report, senders

@@ -14,12 +14,12 @@ from appliance.cluster.commands import RemoveMember, RevokeToken
 from appliance.cluster.records import AcceptedLoss, Config, JoinToken, Right
 from appliance.cluster.redaction import HIDDEN
 from appliance.cluster.values import LeaseStatus, NodeRole, Position
-from appliance.ha.model.directory_kind import DirectoryKind
+from appliance.ha.leader.operator_request import OperatorRequest
+from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.model.requests import Bootstrap, Configure, Failover, Remove
 from appliance.node.leader.request_handler import HEAR_LIMIT_S, POSITION_LIMIT_S, RequestHandler
 from appliance.node.runtime.rpc import AskIndex, Examine, Examined, IndexAnswer, decode, encode
-from appliance.status.snapshot import OperatorRequest
 from raft import Applied, Member, Members, PeerUnreachable, Refused, RequestTimeout
 from tests.unit.api.building import report
 from tests.unit.cluster.building import LSN, NAMES, contested, new_state, state, sync, synchronous

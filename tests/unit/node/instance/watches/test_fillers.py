@@ -2,7 +2,7 @@
 
 import pytest
 
-from appliance.ha.model.storage import MIB
+from appliance.ha.model.disk.storage import MIB
 from appliance.node.instance.watches.fillers import FillerWatch, Sample
 
 FLOOR = 64 * MIB

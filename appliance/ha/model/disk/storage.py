@@ -14,7 +14,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member
 from appliance.frozen import frozen, replace
-from appliance.ha.model.free_space import floor_bytes
+from appliance.ha.model.disk.free_space import floor_bytes
 from appliance.ha.model.observation import InstanceSeen, Observation, PlaceSeen, StorageSeen
 from appliance.ha.model.reports import ReportSeen, flushed_lsn
 from appliance.ha.model.voters import can_vote

@@ -7,8 +7,8 @@ from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
 from appliance.ha.model.commit_wait import BUILD
 from appliance.ha.model.health import Fault, Health
+from appliance.ha.model.pooling.session_module import SessionModuleSeen
 from appliance.ha.model.reports import ReportSeen
-from appliance.ha.model.session_module import SessionModuleSeen
 
 
 def members_need_module(state: ClusterState, policy: Policy, reports: Mapping[str, ReportSeen]) -> bool:

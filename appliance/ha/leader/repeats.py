@@ -6,7 +6,7 @@ from appliance.cluster.receipts import RECEIPTS_KEPT
 from appliance.cluster.records import Receipt
 from appliance.cluster.state import ClusterState
 from appliance.ha.admission.idempotency import OPERATIONS, digest_of
-from appliance.status.snapshot import OperatorAnswer, OperatorRequest
+from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
 
 REPEATED, MISMATCH = "operation.known", "idempotency.mismatch"
 

@@ -3,7 +3,7 @@
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
-from appliance.ha.model.write_stop import max_stop_of
+from appliance.ha.model.stopping.write_stop import max_stop_of
 
 FAILOVER_STOP_S = 3.0
 """A sound primary with little to write stops cleanly in this time, which spares it a crash recovery and a rewind."""

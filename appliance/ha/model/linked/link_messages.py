@@ -8,8 +8,8 @@ from appliance.cluster.links.values import Card
 from appliance.cluster.records import RouterToken, RouterTokenTerms
 from appliance.cluster.values import Position
 from appliance.frozen import frozen
-from appliance.ha.model.citus import GroupView
-from appliance.ha.model.links import Arbitration, Progress
+from appliance.ha.model.linked.citus import GroupView
+from appliance.ha.model.linked.links import Arbitration, Progress
 
 SETTINGS = "settings"
 """A capability: the site sends and logs the settings that follow the term's owner."""

@@ -11,9 +11,9 @@ from appliance.cluster.sites.values import SettingsCopy, Term
 from appliance.cluster.slots.values import KeptSlot
 from appliance.cluster.values import Position, Timeline
 from appliance.frozen import frozen
-from appliance.ha.model.archiving import Archived
-from appliance.ha.model.citus import GroupView
-from appliance.ha.model.kept import Kept
+from appliance.ha.model.backup.archiving import Archived
+from appliance.ha.model.linked.citus import GroupView
+from appliance.ha.model.linked.kept import Kept
 from appliance.ha.model.logical_slots import LogicalReport
 
 SITE_SLOT = "site_appliance"

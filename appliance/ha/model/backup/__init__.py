@@ -1,0 +1,1 @@
+"""The archive and the repository, as a member observes and uses them."""

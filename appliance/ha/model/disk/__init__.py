@@ -1,0 +1,1 @@
+"""A member's disks and its data directory."""

@@ -1,0 +1,1 @@
+"""Pooled clients, and the session module that keeps them apart."""

@@ -1,0 +1,1 @@
+"""How long a planned stop of the primary may take."""
