@@ -4,6 +4,7 @@ from random import Random
 
 import pytest
 
+from appliance.cluster.causes import Failure
 from appliance.cluster.commands import Depose, EndStep
 from appliance.cluster.records import OperationKind
 from appliance.frozen import replace
@@ -35,7 +36,7 @@ class DamagedSource(Model):
         node = world.nodes[i]
         match action:
             case Clone(source):
-                notes = damaged_copy.after_failure(node.notes, source, DAMAGED_PAGES)
+                notes = damaged_copy.after_failure(node.notes, source, DAMAGED_PAGES, cause=Failure.DAMAGED_PAGES)
             case NoteNeedsClone(needed):
                 notes = damaged_copy.marked(node.notes, self.state(node.view), self.observe(world, i), needed=needed)
             case RenewIncarnation() if world.nodes[0].wal[: len(node.wal)] != node.wal:
