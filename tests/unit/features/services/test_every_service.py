@@ -8,6 +8,7 @@ import pytest
 
 from appliance import features
 from appliance.cluster.activity.policy import ActivityPolicy
+from appliance.cluster.config import read_policy
 from appliance.features.declaration import Feature
 from appliance.features.registry import FEATURES
 from appliance.frozen import replace
@@ -33,6 +34,9 @@ PROPOSING = (Declared, Backup, Slots, Link, Citus, Integrity, Withdrawals, Activ
 
 class Killed(BaseException):
     """Ends the node process: no `except Exception` sees it."""
+
+
+UNVERIFIED = read_policy({"integrity": {"verify": "off"}}).integrity
 
 
 def fail(*_):
@@ -69,7 +73,7 @@ def test_every_service_has_a_scenario():
 def test_an_inactive_service_is_not_imported_and_never_wakes(monkeypatch, tmp_path, snapshot):
     loaded = []
     monkeypatch.setattr(Feature, "load", lambda *reference: loaded.append(reference))
-    unsampled = replace(snapshot.policy, activity=ActivityPolicy(enabled=False))
+    unsampled = replace(snapshot.policy, activity=ActivityPolicy(enabled=False), integrity=UNVERIFIED)
     snapshot = replace(
         snapshot, policy=unsampled, raft=replace(snapshot.raft, role="follower")
     )  # a leader records findings
