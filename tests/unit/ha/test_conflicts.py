@@ -10,9 +10,16 @@ from appliance.cluster.links.values import LinkKind
 from appliance.cluster.records import PAGE_CHECKS, Operation, OperationKind, Phase, RestartWish, RouterToken, Step
 from appliance.cluster.upgrade.values import Stage
 from appliance.features.adopt.rules.admission import AdoptRequest
-from appliance.features.backup.rules.admission import BackupRequest, CheckRequest, DrillRequest, ExpireRequest
+from appliance.features.backup.rules.admission import (
+    BackupRequest,
+    CheckRequest,
+    DrillRequest,
+    ExpireRequest,
+    PinRequest,
+    UnpinRequest,
+    VerifyRequest,
+)
 from appliance.features.backup.rules.recovery import CloseRequest, ExtractRequest, FindRequest, OpenRequest
-from appliance.features.backup.rules.repository_tasks import PinRequest, UnpinRequest, VerifyRequest
 from appliance.features.citus.rules.admission import AcknowledgeRequest, RebalanceRequest, RemoveGroupRequest
 from appliance.features.integrity.rules import RepairPages, VerifyPages
 from appliance.features.link.rules.admission import AcceptRequest, InviteRequest, RemoveRequest

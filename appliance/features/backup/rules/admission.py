@@ -1,4 +1,4 @@
-"""The requests `backup now`, `backup drill`, `backup check` and `restore`, and the checks that need no repository.
+"""The requests that take, test, remove and restore backups, and the checks that need no repository.
 
 runtime/examine.py then asks the members.
 """
@@ -70,6 +70,29 @@ class ExpireRequest:
     """empty: the backups that `backup.keep` no longer needs"""
     second: bool = False
     kind: Literal["expire"] = "expire"
+
+
+@frozen
+class VerifyRequest:
+    label: ClassVar[str] = ""
+    second: bool = False
+    kind: Literal["backup_verify"] = "backup_verify"
+
+
+@frozen
+class PinRequest:
+    reads_repository: ClassVar[bool] = True
+    label: str
+    second: bool = False
+    kind: Literal["pin"] = "pin"
+
+
+@frozen
+class UnpinRequest:
+    reads_repository: ClassVar[bool] = True
+    label: str
+    second: bool = False
+    kind: Literal["unpin"] = "unpin"
 
 
 @frozen
@@ -254,7 +277,10 @@ RESTORE = OperationSpec(
     conflicts=_RESTORE_CONFLICTS,
     needs=(ADMIN,),
 )
-task_spec = partial(
+_task_spec = partial(
     OperationSpec, checks=_task_checks, to_command=_task_command, advance=schedule.watch, conflicts=conflicts.REPOSITORY
 )
-EXPIRE = task_spec(ExpireRequest, needs=(ADMIN,))
+EXPIRE = _task_spec(ExpireRequest, needs=(ADMIN,))
+VERIFY = _task_spec(VerifyRequest)
+PIN = _task_spec(PinRequest)
+UNPIN = _task_spec(UnpinRequest, needs=(ADMIN,))

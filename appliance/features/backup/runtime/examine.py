@@ -17,7 +17,9 @@ from appliance.features.backup.errors import for_second
 from appliance.features.backup.rules.admission import (
     CheckRequest,
     ExpireRequest,
+    PinRequest,
     RestoreRequest,
+    UnpinRequest,
     candidates,
     enabled_check,
 )
@@ -36,7 +38,6 @@ from appliance.features.backup.rules.recovery import (
     RecoveryRequest,
     members_for,
 )
-from appliance.features.backup.rules.repository_tasks import PinRequest, UnpinRequest
 from appliance.features.backup.runtime.archive import FLUSH_LIMIT_S
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, ask
 from appliance.features.backup.runtime.groups import chosen_point, new_point, undo_point
