@@ -8,9 +8,16 @@ from appliance.cluster.archive_replay.commands import EndReplay, NoteArchiveEnd
 from appliance.cluster.archive_replay.sources import running_replay
 from appliance.cluster.archive_replay.values import ArchiveEnd, ArchiveReplay
 from appliance.cluster.values import Position
-from appliance.features.archive_replay.stall import ReplayStall
 from appliance.frozen import replace
-from appliance.ha.model.backup.archive_search import SEARCH_LIMIT_S, ArchiveSearched, SearchArchive, stalled_result
+from appliance.ha.model.activity import Activity, Work
+from appliance.ha.model.backup.archive_search import (
+    REPLAY_STALL_S,
+    RETRY_S,
+    SEARCH_LIMIT_S,
+    ArchiveSearched,
+    SearchArchive,
+    stalled_result,
+)
 from appliance.ha.model.reports import Report
 from appliance.node.features.service import IsCurrent, Job, Node, Runtime, Service
 from appliance.node.instance import archive_search
@@ -94,3 +101,32 @@ class ArchiveReplayService(Service):
             result = stalled_result(replay, Position(report.timeline, report.replayed_lsn))
             self.node.cluster.propose(EndReplay(replay.election, result, at=wall_time()), _PROPOSE_LIMIT_S)
         return _RETRY_S
+
+
+class ReplayStall:
+    """Tells a replay that cannot go on from one that is slow (R34).
+
+    It follows this member's replay position, and counts only the time in which PostgreSQL responds.
+    """
+
+    def __init__(self) -> None:
+        self._position: tuple[int, int] | None = None
+        """the replay's election, and the replayed LSN"""
+        self._since_s = 0.0
+
+    def has_stalled(self, replay: ArchiveReplay, report: Report, now_s: float) -> bool:
+        position = (replay.election, report.replayed_lsn) if report.in_recovery else None
+        if position is None or position != self._position:
+            self._position = position
+            self._since_s = now_s
+        end = replay.found.position if replay.found is not None else None
+        if end is None or report.replayed_lsn >= end.lsn:
+            return False  # the Raft leader ends a complete replay
+        return now_s - self._since_s > REPLAY_STALL_S and not _is_long_step(report.activity)
+
+
+def _is_long_step(activity: Activity | None) -> bool:
+    """Return whether one download or record is in progress. PostgreSQL pauses after a failure, which ends the work."""
+    if activity is None or activity.work is not Work.REPLAY:
+        return False
+    return activity.seconds > RETRY_S + 1 and activity.stalled_s < REPLAY_STALL_S

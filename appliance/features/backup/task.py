@@ -46,7 +46,7 @@ def _perform(site: Site, binaries: Binaries, spec: specs.Spec, progress: Progres
 
             return expire(site, binaries, spec, progress)
         case specs.Pin():
-            from appliance.features.backup.jobs.pin import pin
+            from appliance.features.backup.jobs.expire import pin
 
             return pin(site, binaries, spec)
         case specs.Verify():

@@ -9,7 +9,6 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
-from appliance.features.integrity.cpu import check_cpu
 from appliance.features.integrity.files import DataFiles
 from appliance.postgres.client.connection import ask
 from appliance.postgres.client.conninfo import keywords
@@ -19,6 +18,7 @@ from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.task import exit_job, run_job
 from appliance.postgres.util.binaries import Binaries, find
 from appliance.postgres.util.errors import PostgresError
+from appliance.postgres.util.files import read_text
 from appliance.postgres.util.stall import Stall
 from appliance.postgres.util.subprocesses import stream
 
@@ -33,6 +33,8 @@ WHERE extname = 'amcheck' AND proname IN ('verify_heapam', 'bt_index_check') AND
 """
 """pg_amcheck calls these by name, and another function in their schema can match better. Only a superuser writes C."""
 _QUERY_LIMIT_S = 60.0
+_X86_64_V2 = frozenset({"ssse3", "sse4_1", "sse4_2", "popcnt"})
+_NEEDS_V2_SINCE = (2, 4)
 
 
 def perform(spec: dict[str, Any], progress: Progress) -> None:
@@ -53,6 +55,22 @@ def perform(spec: dict[str, Any], progress: Progress) -> None:
         if spec["kind"] == "scan":
             scan.scan(DataFiles(**spec["files"]), directory / "keys", spec["rate_bytes"], progress.bytes)
         scan.nominate(spec.get("scans") or {str(directory / "keys"): 0}, spec["end_lsn"], directory / "suspects")
+
+
+def check_cpu(cpuinfo: Path = Path("/proc/cpuinfo")) -> None:
+    """Raise PostgresError if NumPy needs instructions that this x86 CPU lacks. Its import would end in SIGILL."""
+    flags = re.search(r"^flags\s*:(.*\bsse2\b.*)$", read_text(cpuinfo) or "", re.MULTILINE)
+    missing = sorted(_X86_64_V2.difference(flags[1].split())) if flags else []
+    if not missing:
+        return
+    from importlib.metadata import version
+
+    installed = version("numpy")
+    if tuple(map(int, re.findall(r"\d+", installed)[:2])) >= _NEEDS_V2_SINCE:
+        raise PostgresError(
+            f"NumPy {installed} needs an x86-64-v2 CPU, and this one lacks {', '.join(missing)}; "
+            "give the virtual machine a newer CPU type, or install numpy<2.4 with Python 3.14 or older"
+        )
 
 
 def _amcheck(binaries: Binaries, conninfo: str, progress: Progress) -> None:

@@ -8,7 +8,7 @@ import pytest
 from appliance.cluster.archive_replay.commands import EndReplay
 from appliance.cluster.archive_replay.values import ArchiveEnd, ArchiveReplay
 from appliance.cluster.values import Position
-from appliance.features.archive_replay.stall import ReplayStall
+from appliance.features.archive_replay.service import ReplayStall
 from appliance.ha.agent.failed_replay import DiscardFetchedWal, give_up_replay
 from appliance.ha.model.activity import Activity, Work
 from appliance.ha.model.backup.archive_search import REPLAY_STALL_S

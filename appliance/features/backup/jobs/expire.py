@@ -1,4 +1,7 @@
-"""Remove backups, their WAL and retired stanzas, after the backup that takes their place has been read."""
+"""Remove backups, their WAL and retired stanzas, after the backup that takes their place has been read.
+
+A pin exempts a backup.
+"""
 
 import math
 import time
@@ -11,9 +14,10 @@ from appliance.features.backup.errors import NO_SPACE
 from appliance.features.backup.jobs.archive_index import ArchiveIndex
 from appliance.features.backup.jobs.damage import DRILL_NOTE, PASSED, verified_backup, verified_wal
 from appliance.features.backup.jobs.listing import Listed, Reader, expect_owner, list_repository, read_history
-from appliance.features.backup.jobs.specs import Expire, Listing, Result, Site
-from appliance.features.backup.repository import Repository
+from appliance.features.backup.jobs.specs import Expire, Listing, Pin, Result, Site
+from appliance.features.backup.repository import PIN_NOTE, Repository
 from appliance.features.backup.retention import ExpiryError, Retention, successor
+from appliance.features.backup.soundness import damage_in_words
 from appliance.frozen import frozen, replace
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
@@ -98,7 +102,34 @@ def _verified_plan(site: Site, binaries: Binaries, spec: Expire, progress: Progr
         read.add(needed)
 
 
-def after_unpinning(repository: Repository, spec: Expire, listed: Listed) -> str:
+def pin(site: Site, binaries: Binaries, spec: Pin) -> Result:
+    """Keep a backup past its retention, or release it. A pin is an annotation, so it outlives the cluster."""
+    expiry, label = spec.expiry, spec.expiry.label
+    repository, listed = Repository(site, expiry.listing.stanza), list_repository(site, binaries, expiry.listing)
+    if label not in listed.stanza.details:
+        problem = f"backup {label!r} does not exist; see `appliance backup list`"
+        if expiry.dry_run:
+            return Result(problem, "backup.pin")
+        raise PostgresError(problem)
+    if spec.pinned:
+        damage = "".join(f"; but {damage_in_words(each)}" for each in listed.catalog.damage if each.name == label)
+        if not damage and all(backup.label != label for backup in listed.catalog.restorable):
+            damage = "; but it is in no recovery window, because it lacks WAL or its timeline was abandoned"
+        effect = f"the pin keeps backup {label}, those that it builds on, and all later WAL{damage}"
+    elif label not in listed.stanza.pinned:
+        effect = f"nothing to remove, because backup {label} has no pin; see `appliance backup list`"
+    else:
+        effect = f"without the pin of backup {label}, {_after_unpinning(repository, expiry, listed)}"
+    if expiry.dry_run:
+        return Result(effect)
+    if (label in listed.stanza.pinned) is not spec.pinned:
+        repository.annotate(label, PIN_NOTE, "yes" if spec.pinned else "")
+    if (stanza := repository.describe()) is None or (label in stanza.pinned) is not spec.pinned:
+        raise PostgresError(f"the repository does not show the change to backup {label}; try again")
+    return Result(effect, catalog=windows.shortened(listed.catalog))
+
+
+def _after_unpinning(repository: Repository, spec: Expire, listed: Listed) -> str:
     plan = _plan(repository, replace(spec, label=""), listed, unpinned=spec.label)
     expires = any(backup.label == spec.label for backup in plan.backups)
     return f"the next backup is followed by the {plan.text}" if expires else "it does not expire yet"

@@ -15,9 +15,9 @@ from appliance.cluster.backup.values import Catalog, Damage, RestorePlan, Target
 from appliance.cluster.values import Position
 from appliance.features.backup import windows
 from appliance.features.backup.jobs.archive_index import AT_ONCE, ArchiveIndex, Folder, folder_of
+from appliance.features.backup.jobs.archived_wal import ArchivedWal, UnreadableError
 from appliance.features.backup.jobs.damage import damaged_backups, verified
 from appliance.features.backup.jobs.specs import Listing, Site
-from appliance.features.backup.jobs.tablespace_search import creating_segment
 from appliance.features.backup.repository import TABLESPACE_MARK, Repository, Stanza
 from appliance.features.backup.soundness import FOREIGN, sound
 from appliance.features.backup.windows import Assessed, History, TargetError
@@ -38,6 +38,8 @@ _DUMP_LIMIT_S = 60.0
 _CLOCKS_APART_S = 2.0
 _CORRUPT = "its file is empty or corrupt"
 _TRANSACTION_END = re.compile(rb"desc: (?:COMMIT|ABORT)(?:_PREPARED \d+:)? (\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+) UTC")
+_TABLESPACE_SEARCH_LIMIT_S = 30.0
+"""The search normally covers the WAL of a few seconds. A replay that meets an unknown one is stopped by its guard."""
 
 
 @frozen
@@ -201,6 +203,17 @@ class Reader:
             return tuple(sorted(marked))
         found = creating_segment(self.repository, self._binaries, history, range(first, runs[-1][1] // size))
         return tuple(sorted(marked if found is None else [*marked, found]))
+
+
+def creating_segment(repository: Repository, binaries: Binaries, history: History, segments: range) -> int | None:
+    """Return the first segment that creates a tablespace (R18). The search begins with the newest, the likeliest."""
+    wal, earliest = ArchivedWal(repository, binaries, _TABLESPACE_SEARCH_LIMIT_S), None
+    with suppress(TimeoutError):
+        for segment in reversed(segments):
+            with suppress(UnreadableError):  # the window ends there anyway
+                if any(text.startswith("CREATE ") for _, text in wal.records(history, segment, "Tablespace")):
+                    earliest = segment
+    return earliest
 
 
 def list_repository(site: Site, binaries: Binaries, listing: Listing, *, commit_times: bool = True) -> Listed:

@@ -19,13 +19,12 @@ from appliance.features.backup.jobs.specs import Dump, Result, Site
 from appliance.features.backup.jobs.user_code import in_own_encoding, is_spellable, roll_back_prepared
 from appliance.features.backup.recovery.dependents import dependents_of, write_sql
 from appliance.features.backup.recovery.needs import NEEDS, SCHEMA, check_needs, needs_of
-from appliance.features.backup.recovery.omissions import large_object_columns, omissions
 from appliance.features.backup.recovery.open_copy import is_unchanged, replay_of
 from appliance.features.backup.recovery.opened import read_opened, stop_lsn
 from appliance.features.backup.recovery.outputs import listed_files, new_output_dir
 from appliance.features.backup.recovery.pg_restore import Archive
 from appliance.features.backup.recovery.rows import measure, save_views, stored_relations
-from appliance.features.backup.recovery.scope import Scope, chosen_tables, scope_of
+from appliance.features.backup.recovery.scope import Scope, chosen_tables, large_object_columns, omissions, scope_of
 from appliance.features.backup.rules.messages import DEPENDENTS, RESULT
 from appliance.frozen import replace
 from appliance.postgres.client.connection import SqlConnection

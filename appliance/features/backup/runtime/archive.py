@@ -4,7 +4,7 @@ import os
 import shutil
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from itertools import islice
@@ -17,9 +17,8 @@ from appliance.cluster.lsn import format_lsn, parse_lsn
 from appliance.cluster.records import Phase
 from appliance.features.backup.host import prepare, wal_processes
 from appliance.features.backup.jobs.specs import Listing, ListRepository, Result
-from appliance.features.backup.repository import FOREIGN_MARK, Repository
+from appliance.features.backup.repository import FOREIGN_MARK, Repository, Stanza
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, Context, listing_of
-from appliance.features.backup.runtime.foreign_wal import differing, marked
 from appliance.features.backup.runtime.local_segment import DamagedSegmentError, expect_sound
 from appliance.features.backup.second import of_repository
 from appliance.features.backup.soundness import FOREIGN
@@ -36,6 +35,7 @@ from appliance.postgres.util.parallel import in_order
 from appliance.postgres.wal.archive_spool import end_prefetch, skip_push
 from appliance.postgres.wal.archive_status import ArchiveStatus, segment_start
 from appliance.postgres.wal.listing import WalFiles
+from appliance.postgres.wal.pages import opened
 from appliance.postgres.wal.segments import oldest_lsn
 from appliance.status.snapshot import NodeSnapshot, is_primary
 
@@ -349,6 +349,38 @@ class ArchiveWatch:
                     Repository(self._context.site, stanza).push(copy)
                     return True
         return False
+
+
+def marked(repository: Repository, stanza: Stanza, names: Sequence[str]) -> set[str]:
+    folders = {name[:16] for name in names}
+    return {name for folder in folders for name in repository.segments(stanza, folder).foreign}.intersection(names)
+
+
+def differing(repository: Repository, stanza: Stanza, files: Sequence[Path], at_once: int) -> set[str]:
+    """Recognize archived WAL that another server has written under this cluster's names (R18).
+
+    A clone of the primary has its system identifier, timeline and archive_command. pgBackRest keeps the first file.
+    So compare finished segments with the stored ones. One that cannot be read does not count.
+    """
+    return {file.name for file, differs in in_order(partial(_differs, repository, stanza), files, at_once) if differs}
+
+
+def _differs(repository: Repository, stanza: Stanza, own_file: Path) -> bool:
+    """Only the valid pages count, because members can have different bytes after a WAL switch."""
+    own = _valid_pages(own_file)
+    if not own or not own_file.exists():  # PostgreSQL has recycled it
+        return False
+    with tempfile.TemporaryDirectory(prefix="query-", dir=repository.site.directory) as place:
+        stored_file = Path(place, own_file.name)
+        stored_file.write_bytes(repository.segment(stanza, own_file.name))
+        stored = _valid_pages(stored_file)
+    shared = min(len(own), len(stored))  # a copy that is only shorter is damaged, not foreign
+    return own[:shared] != stored[:shared]
+
+
+def _valid_pages(file: Path) -> bytes:
+    with opened(file) as segment:
+        return b"" if segment is None else os.pread(segment.descriptor, segment.end_lsn() - segment.begin_lsn, 0)
 
 
 def _present(wal_dir: Path, history: History, gaps: tuple[Gap, ...], end_lsn: int) -> Iterator[str]:

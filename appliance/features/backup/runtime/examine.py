@@ -5,8 +5,10 @@ import time
 from collections.abc import Iterator
 
 from appliance.cluster.backup.policy import BackupPolicy
+from appliance.cluster.backup.restore import keeps_history
 from appliance.cluster.backup.values import RestorePlan, Target
 from appliance.cluster.citus.groups import is_removed, linked_groups
+from appliance.cluster.citus.points import ARCHIVE_LIMIT_S, ConsistentPoint
 from appliance.cluster.citus.values import COORDINATOR
 from appliance.cluster.config import merged, read_policy
 from appliance.cluster.lsn import format_lsn
@@ -40,10 +42,9 @@ from appliance.features.backup.rules.recovery import (
 )
 from appliance.features.backup.runtime.archive import FLUSH_LIMIT_S
 from appliance.features.backup.runtime.context import QUERY_LIMIT_S, ask
-from appliance.features.backup.runtime.groups import chosen_point, new_point, undo_point
-from appliance.features.backup.runtime.way_back import ways_back
 from appliance.features.backup.soundness import damage_in_words, override, remedy, unreplaced
 from appliance.features.backup.windows import NEW_TABLESPACE, target_in_words
+from appliance.features.citus.rules.admission import POINT_BLOCKED, RecordPoint
 from appliance.features.withdrawals.examine import withdrawal_checks
 from appliance.frozen import replace
 from appliance.ha.admission.bootstrap import bootstrap_checks
@@ -52,6 +53,9 @@ from appliance.ha.admission.spec import RequestContext
 from appliance.ha.leader.backup_members import archiving_primary, expiry_member
 from appliance.ha.model import requests
 from appliance.ha.model.checks import Check, not_verified
+from appliance.ha.model.disk.copies import why_needed
+from appliance.ha.model.disk.free_space import floor_bytes
+from appliance.ha.model.reports import FRESH_S, Report
 from appliance.node.leader.request_handler import EXAMINE_LIMIT_S
 from appliance.node.runtime.cluster_access import ClusterAccess, Unanswered
 from appliance.node.runtime.rpc import Examine
@@ -68,6 +72,7 @@ _CLOSE_HINT = ", or run `appliance backup close`"
 _DELTA_HINT = ", or give up a standby's data directory with --delta"
 
 Examined = tuple[requests.Request, tuple[Check, ...]]
+_WAY_BACK = "restore.way_back"
 
 
 def examine(wish: requests.Request, context: RequestContext, cluster: ClusterAccess) -> Examined:
@@ -409,3 +414,119 @@ def _given_up(plan: RestorePlan, state: ClusterState, member: str, wish: Restore
         f" {member} becomes the primary, and"
         f" the other members are rebuilt; {kept}timeline {timeline} stays in the repository for an undo"
     )
+
+
+def ways_back(
+    plan: RestorePlan,
+    restorer: str,
+    context: RequestContext,
+    cluster: ClusterAccess,
+    *,
+    unproven: bool,
+    until_s: float,
+) -> Iterator[Check]:
+    """Require that each reachable member can be rebuilt after a restore. One that is offline must not prevent it.
+
+    `unproven`: the backup may be damaged or the archive incomplete, so no member may give up its directory for them.
+    """
+    state, tight = context.state, list[str]()
+    others = {name: m for name, m in state.members.items() if name != restorer and m.role is not NodeRole.WITNESS}
+    for name, member in sorted(others.items()):
+        seen = context.reports.get(name)
+        if member.maintenance is not None or seen is None or seen.age_s > FRESH_S:
+            yield not_verified(_WAY_BACK, name, "is offline or in maintenance, so its disk space is not checked")
+        elif blocked := next((each for each in seen.report.alerts if each.code == "member.copy_blocked"), None):
+            yield _refusal(name, f"{blocked.message}; {blocked.hint}")
+        elif not _has_room(seen.report, plan):
+            tight.append(name)
+    proven = state.primary and keeps_history(state) and plan.stanza == state.backups.stanza and not unproven
+    target = replace(plan.target, kind="lsn", lsn=plan.target.lsn or plan.end_lsn, backup=plan.backup.label)
+    in_place = {name: bool(proven) and not why_needed(state, name) for name in tight}
+    for delta in sorted(set(in_place.values())):
+        names, limit_s = tuple(name for name in tight if in_place[name] is delta), max(1.0, until_s - time.monotonic())
+        for name, answer in ask(cluster, names, ResolveTarget(plan.stanza, target, delta), limit_s).items():
+            if answer.problem:
+                yield _explained(name, answer, delta=delta)
+            elif delta:
+                detail = "has no space for a second copy, so its data directory will be overwritten"
+                yield Check(_WAY_BACK, name, True, detail)
+
+
+def _explained(name: str, answer: BackupAnswer, *, delta: bool) -> Check:
+    if answer.code == "restore.space" and not delta:
+        consent = f"; afterwards, end its maintenance and run `appliance reinit {name} --in-place`"
+        return _refusal(name, f"a second copy does not fit, and its directory must stay: {answer.problem}", consent)
+    if answer.code in {"restore.space", "restore.member"}:
+        return _refusal(name, f"it could not be rebuilt: {answer.problem}")
+    return _refusal(name, f"its disk space could not be checked: {answer.problem}; try again")
+
+
+def _has_room(report: Report, plan: RestorePlan) -> bool:
+    """Return whether the backup fits beside the data directory, and on the fullest disk with a tablespace."""
+    disks = [disk for disk in (report.storage.data, report.storage.other) if disk] if report.storage else []
+    spare = ((disk.free_bytes or 0) - floor_bytes(disk.total_bytes or 0) for disk in disks)
+    return plan.backup.size_bytes <= min(spare, default=-1)
+
+
+def _refusal(name: str, problem: str, then: str = "") -> Check:
+    return Check(
+        _WAY_BACK, name, False, f"{problem}, or restore without it after `appliance maintenance on {name}`{then}"
+    )
+
+
+def new_point(state: ClusterState, cluster: ClusterAccess) -> Iterator[Check]:
+    """On the Citus coordinator: record a consistent point of all groups now."""
+    if state.primary is not None and linked_groups(state).keys() - {COORDINATOR}:
+        answer = cluster.ask(state.primary, RecordPoint(), ARCHIVE_LIMIT_S)
+        if isinstance(answer, Unanswered):
+            yield Check(
+                "restore.point", state.primary, False, f"has recorded no new point of all groups: {answer.reason}"
+            )
+        else:
+            yield from answer.checks or [Check("restore.point", "", True, "all groups have archived a new point")]
+
+
+def undo_point(state: ClusterState, cluster: ClusterAccess) -> Iterator[Check]:
+    """Record the point to which an undo returns.
+
+    Only work that the operator can end refuses the restore. Any other obstacle may be the damage that it is to repair.
+    """
+    for check in new_point(state, cluster):
+        loss = "an undo of the restore would lose the commits since the last point"
+        if check.ok:
+            yield check
+        elif check.code == POINT_BLOCKED:
+            yield replace(check, detail=f"{check.detail}; otherwise {loss}")
+        else:
+            yield not_verified(check.code, check.candidate, f"{check.detail}; {loss}")
+
+
+def chosen_point(
+    state: ClusterState, cluster: ClusterAccess, member: str, question: ResolveTarget
+) -> tuple[ConsistentPoint | None, Check]:
+    """Choose one point for all Citus groups."""
+    target = question.target
+    answer = ask(cluster, (member,), replace(question, finds_point=True), QUERY_LIMIT_S)[member]
+    if (point := answer.point) is None:
+        return None, Check("restore.point", "", False, answer.problem)
+    early = f", {span(max(0.0, target.unix_s - point.unix_ms / 1000))} before the target" * (target.kind == "time")
+    moment = utc(point.unix_ms // 1000).replace("+", f".{point.unix_ms % 1000:03}+")
+    then, now = [each.group for each in point.groups], sorted({COORDINATOR, *linked_groups(state)})
+    if not state.initialised:
+        options = (f"group {e.group} with `--to-lsn {format_lsn(e.lsn)} --timeline {e.timeline}`" for e in point.groups)
+        detail = f"this restores one Citus group; for all as of {moment}{early}, bootstrap {', '.join(options)}"
+        return point, Check("restore.point", "", True, detail)
+    if then != now:
+        detail = f"the point of {moment} has the groups {then}, but now there are {now}"
+        return None, Check(
+            "restore.point", "", False, f"{detail}; name a later time, or bootstrap new clusters from it"
+        )
+    current = state.appointment.timeline if state.appointment is not None else 0
+    if target.kind == "latest" and target.timeline not in {0, current}:
+        detail = (
+            f"all {len(now)} groups are restored to {moment}, the last consistent point of timeline {target.timeline};"
+            " its later commits are not restored"
+        )
+        return point, Check("restore.point", "", True, detail, warning=True)
+    undo = "an undo lacks the commits after the last point before the stop"
+    return point, Check("restore.point", "", True, f"all {len(now)} groups are restored to {moment}{early}; {undo}")

@@ -11,7 +11,7 @@ from appliance.cluster.records import Config, Phase, Right
 from appliance.cluster.values import NodeRole
 from appliance.features.backup.rules.admission import BackupRequest, DrillRequest, RestoreRequest, candidates
 from appliance.features.backup.rules.messages import BackupAnswer
-from appliance.features.backup.runtime.way_back import ways_back
+from appliance.features.backup.runtime.examine import ways_back
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.leader.backup_members import drill_member
 from appliance.ha.leader.operations import spec_of

@@ -2,7 +2,7 @@
 
 import pytest
 
-from appliance.features.integrity.cpu import check_cpu
+from appliance.features.integrity.task import check_cpu
 from appliance.postgres.util.errors import PostgresError
 
 KVM64 = "flags\t\t: fpu sse sse2 pni cx16 lahf_lm\n"
