@@ -40,10 +40,7 @@ def now(
 
     The backup is incremental unless --full is given or no full backup exists. Expired backups are removed afterwards.
     """
-    from appliance.cli.handlers.operation import ChangeRequest, carry_out
-
-    change = ChangeRequest("backup", "/api/v1/backups", {"full": full, "reason": reason, **repository(repo)}, "")
-    return carry_out(change, manner)
+    return _without_question("backup", "/api/v1/backups", {"full": full, "reason": reason, **repository(repo)}, manner)
 
 
 @app.command("list")
@@ -74,10 +71,7 @@ def drill(manner: RunOptions, repo: Repo = 1, reason: Reason = "") -> int:
     A standby restores it beside its data directory, replays the archived WAL, runs pg_amcheck and removes the copy. The
     cluster is not affected. The result includes the measured restore time.
     """
-    from appliance.cli.handlers.operation import ChangeRequest, carry_out
-
-    change = ChangeRequest("drill", "/api/v1/drills", {"reason": reason, **repository(repo)}, "")
-    return carry_out(change, manner)
+    return _without_question("drill", "/api/v1/drills", {"reason": reason, **repository(repo)}, manner)
 
 
 @app.command()
@@ -105,10 +99,7 @@ def verify(manner: RunOptions, repo: Repo = 1, reason: Reason = "") -> int:
 
     Any damage or gap gives exit code 1. The setting backup.verify runs this on a schedule.
     """
-    from appliance.cli.handlers.operation import ChangeRequest, carry_out
-
-    change = ChangeRequest("backup verify", "/api/v1/backups/verify", {"reason": reason, **repository(repo)}, "")
-    return carry_out(change, manner)
+    return _without_question("backup verify", "/api/v1/backups/verify", {"reason": reason, **repository(repo)}, manner)
 
 
 @app.command()
@@ -265,6 +256,12 @@ def close(manner: RunOptions, reason: Reason = "") -> int:
     from appliance.features.backup.recovery import cli
 
     return cli.close({"reason": reason}, manner)
+
+
+def _without_question(what: str, path: str, body: dict[str, object], manner: RunOptions) -> int:
+    from appliance.cli.handlers.operation import ChangeRequest, carry_out
+
+    return carry_out(ChangeRequest(what, path, body, ""), manner)
 
 
 def _by_label(verb: str, label: str | None, repo: int, reason: str, question: str, manner: RunOptions) -> int:

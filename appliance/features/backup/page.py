@@ -15,6 +15,13 @@ from appliance.features.backup.windows import target_in_words
 from appliance.status.feature_views import BackupView
 from appliance.words import counted, size, span, utc
 
+_TITLES = {
+    OperationKind.EXPIRE: "expiry of backups",
+    OperationKind.BACKUP_VERIFY: "verification of backups",
+    OperationKind.DRILL: "restore drill",
+    OperationKind.FIND: "search of the archived WAL",
+}
+
 
 def backups_shown(view: BackupView | None) -> BackupsShown | None:
     if view is None:
@@ -36,16 +43,10 @@ def task_title(operation: Operation, member: str) -> str:
     if operation.kind is OperationKind.BACKUP:
         # Without `full` it is incremental only if the repository has a full backup to build on.
         return f"{'full ' * task.full}backup{where}"
-    if operation.kind is OperationKind.EXPIRE:
-        return f"expiry of backups{where}"
-    if operation.kind is OperationKind.BACKUP_VERIFY:
-        return f"verification of backups{where}"
+    if operation.kind in _TITLES:
+        return f"{_TITLES[operation.kind]}{where}"
     if operation.kind in {OperationKind.PIN, OperationKind.UNPIN}:
         return f"{operation.kind} backup {task.key}"
-    if operation.kind is OperationKind.DRILL:
-        return f"restore drill{where}"
-    if operation.kind is OperationKind.FIND:
-        return f"search of the archived WAL{where}"
     what = {OperationKind.OPEN: "restore of a copy", OperationKind.EXTRACT: "extract, restoring"}.get(
         operation.kind, "restore"
     )

@@ -535,19 +535,17 @@ class Repository:
         except ValueError:
             raise self._explained(command, [f"its output is not JSON: {text}"]) from None
 
-    def _run(self, command: str, *arguments: str, text: str = "", limit_s: float | None = None) -> str:
-        return self._call(command, *arguments, text=text, limit_s=limit_s).decode(errors="replace")
+    def _run(self, command: str, *arguments: str, limit_s: float | None = None) -> str:
+        return self._call(command, *arguments, limit_s=limit_s).decode(errors="replace")
 
-    def _call(
-        self, command: str, *arguments: str, text: str = "", limit_s: float | None = None, lock: str = ""
-    ) -> bytes:
+    def _call(self, command: str, *arguments: str, limit_s: float | None = None, lock: str = "") -> bytes:
         """Return the command's output. Its log goes to stderr, so that no warning can pass for output."""
         if limit_s and limit_s <= QUICK_LIMIT_S and command != "stop":  # it retries before it names a network error
             arguments = (*arguments, "--io-timeout=2")
         argv = self._with_session(command, "--log-level-console=off", "--log-level-stderr=warn", *arguments)
         argv = ["flock", "--no-fork", lock, *argv] if lock else argv
         try:
-            done = capture(argv, text.encode(), limit_s or Stall(limit_s=_LIMIT_S))
+            done = capture(argv, b"", limit_s or Stall(limit_s=_LIMIT_S))
         except subprocess.TimeoutExpired as error:
             problem = f"the repository did not respond within {limit_s or _LIMIT_S:g} s"
             raise PostgresError(f"pgbackrest {command}: {problem}") from error

@@ -74,6 +74,10 @@ class Assessed(Catalog):
         return [b for b in ours if any(w.start_lsn <= b.stop_lsn <= w.end_lsn for w in self.windows)]
 
 
+def history_of(plan: RestorePlan) -> History:
+    return History(plan.timeline, plan.history, plan.segment_bytes)
+
+
 def numbered(names: Iterable[str], segment_bytes: int) -> list[tuple[int, int]]:
     """Return the timeline and the number of each segment."""
     per_id = (1 << 32) // segment_bytes

@@ -150,8 +150,8 @@ class _Repair:
             return False
         if member == session.leader:
             self._switch_over(found, last)
-            return True
-        self._write(member, plan, min(horizons.get(source, min(horizons.values())) for source, _ in plan), last)
+        else:
+            self._write(member, plan, min(horizons.get(source, min(horizons.values())) for source, _ in plan), last)
         return True
 
     def _places(self, member: str, found: Found) -> list[Place]:

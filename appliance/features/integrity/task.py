@@ -44,8 +44,6 @@ def perform(spec: dict[str, Any], progress: Progress) -> None:
         progress.note(write_staged(Path(spec["data_dir"]), find(Path(spec["bin_dir"]))))
     elif spec["kind"] == "amcheck":
         _amcheck(find(Path(spec["bin_dir"])), spec["conninfo"], progress)
-    elif "end_lsn" not in spec:
-        raise PostgresError("the node process is older than the installed files; restart it")
     else:
         os.environ["OPENBLAS_NUM_THREADS"] = "1"
         check_cpu()

@@ -148,13 +148,7 @@ class ArchivedWal:
                 number += 1
                 last_lsn, full = min(continued, number * size), continued > number * size
             span = waldump_range(Path(directory), history.timeline, start_lsn, last_lsn, size)
-            try:
-                done = subprocess.run(
-                    [self._binaries.tool("pg_waldump"), f"--rmgr={manager}", *span],
-                    capture_output=True, env=environment({"TZ": "UTC"}), timeout=_DUMP_LIMIT_S, check=False,
-                )  # fmt: skip
-            except subprocess.TimeoutExpired as error:
-                raise PostgresError("pg_waldump", None, [f"timed out on {history.file_of(segment)}"]) from error
+            done = waldump(self._binaries, history.file_of(segment), [f"--rmgr={manager}", *span], _DUMP_LIMIT_S)
         if done.returncode:
             reason = done.stderr.decode(errors="replace").strip()[-200:]
             raise UnreadableError(f"WAL segment {history.file_of(segment)} is damaged: {reason}")
@@ -176,6 +170,17 @@ class ArchivedWal:
         if time.monotonic() > self._until_s:
             raise TimeoutError
         return self._repository.segment(self.stanza, name)
+
+
+def waldump(
+    binaries: Binaries, name: str, arguments: Sequence[str], limit_s: float
+) -> subprocess.CompletedProcess[bytes]:
+    """Run pg_waldump on the segment `name`, with times in UTC. The caller judges the exit code."""
+    argv = [binaries.tool("pg_waldump"), *arguments]
+    try:
+        return subprocess.run(argv, capture_output=True, env=environment({"TZ": "UTC"}), timeout=limit_s, check=False)
+    except subprocess.TimeoutExpired as error:
+        raise PostgresError("pg_waldump", None, [f"timed out on {name}"]) from error
 
 
 def without_own(records: list[tuple[int, str]], history: History) -> list[tuple[int, str]]:

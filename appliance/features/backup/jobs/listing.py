@@ -1,9 +1,7 @@
 """List the repository, and find the time of the last commit in each window from the archived WAL itself."""
 
 import math
-import os
 import re
-import subprocess
 import time
 from collections.abc import Sequence
 from contextlib import suppress
@@ -15,17 +13,16 @@ from appliance.cluster.backup.values import Catalog, Damage, RestorePlan, Target
 from appliance.cluster.values import Position
 from appliance.features.backup import windows
 from appliance.features.backup.jobs.archive_index import AT_ONCE, ArchiveIndex, Folder, folder_of
-from appliance.features.backup.jobs.archived_wal import ArchivedWal, UnreadableError
+from appliance.features.backup.jobs.archived_wal import ArchivedWal, UnreadableError, waldump
 from appliance.features.backup.jobs.damage import damaged_backups, verified
 from appliance.features.backup.jobs.specs import Listing, Site
 from appliance.features.backup.repository import TABLESPACE_MARK, Repository, Stanza
 from appliance.features.backup.soundness import FOREIGN, sound
-from appliance.features.backup.windows import Assessed, History, TargetError
+from appliance.features.backup.windows import Assessed, History, TargetError, history_of
 from appliance.frozen import frozen
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.util.subprocesses import environment
 from appliance.postgres.wal.timeline_history import parse_history, without_empty
 
 _SEGMENTS_READ = 32
@@ -245,7 +242,7 @@ def _load(index: ArchiveIndex, folders: Sequence[Folder], progress: Progress | N
 def expect_wal(repository: Repository, binaries: Binaries, plan: RestorePlan, progress: Progress) -> None:
     """List all WAL of a plan, so that a restore does not fail after hours, or after it has used up a directory."""
     index = ArchiveIndex(repository, _described(repository, binaries))
-    history, start_lsn = History(plan.timeline, plan.history, plan.segment_bytes), plan.backup.start_lsn
+    history, start_lsn = history_of(plan), plan.backup.start_lsn
     _load(index, index.of(history, start_lsn, end_lsn := plan.target.lsn or plan.end_lsn), progress)
     reached_lsn = next((end for start, end in index.runs(history) if start <= start_lsn < end), start_lsn)
     if reached_lsn < end_lsn:
@@ -308,12 +305,7 @@ class _Commits:
         try:
             file.write_bytes(self.repository.segment(self.stanza, name))
             # It fails at a record that continues in the next segment, after it has printed the earlier ones.
-            dumped = subprocess.run(
-                [self.binaries.tool("pg_waldump"), "--rmgr=Transaction", os.fspath(file)],
-                capture_output=True, env=environment({"TZ": "UTC"}), timeout=_DUMP_LIMIT_S, check=False,
-            ).stdout  # fmt: skip
-        except subprocess.TimeoutExpired as error:
-            raise PostgresError("pg_waldump", None, [f"timed out on {name}"]) from error
+            dumped = waldump(self.binaries, name, ["--rmgr=Transaction", str(file)], _DUMP_LIMIT_S).stdout
         finally:
             file.unlink(missing_ok=True)
         last = max(_TRANSACTION_END.findall(dumped), default=None)

@@ -10,8 +10,8 @@ from appliance.cluster.lsn import format_lsn
 from appliance.features.backup.jobs.archived_wal import ArchivedWal
 from appliance.features.backup.jobs.notes import some
 from appliance.features.backup.jobs.replay import Replay
-from appliance.features.backup.jobs.targets import history_of
 from appliance.features.backup.repository import Repository
+from appliance.features.backup.windows import history_of
 from appliance.frozen import replace
 from appliance.postgres.util.errors import PostgresError
 

@@ -79,7 +79,7 @@ def _prove_restore(site: Site, binaries: Binaries, plan: RestorePlan, progress: 
     for each in stanza.details[label].chain:
         if fault := stanza.details[each].notes.get(FILES_NOTE):
             raise PostgresError(f"backup {each} is damaged: {fault}")
-    history = windows.History(plan.timeline, plan.history, plan.segment_bytes)
+    history = windows.history_of(plan)
     checked = verified_wal(repository, stanza, history, (plan.backup.start_lsn, plan.end_lsn), progress)
     if damaged := {name for name in checked.damaged_segments - known if _needs(plan, name)}:
         raise PostgresError(f"WAL segment {min(damaged)} is missing or damaged in the repository")

@@ -15,7 +15,7 @@ from math import inf
 from appliance.cluster.backup.values import RestorePlan, Target
 from appliance.cluster.lsn import format_lsn
 from appliance.features.backup.jobs.archived_wal import ArchivedWal, Moment, UnreadableError
-from appliance.features.backup.windows import History, TargetError, target_in_words
+from appliance.features.backup.windows import History, TargetError, history_of, target_in_words
 from appliance.frozen import frozen, replace
 
 _DISORDER_S = 2.0
@@ -60,10 +60,6 @@ class _Span:
                 if moments := self.moments(self.segments[at]):
                     return at, moments
         return indexes.stop, []
-
-
-def history_of(plan: RestorePlan) -> History:
-    return History(plan.timeline, plan.history, plan.segment_bytes)
 
 
 def is_located(target: Target) -> bool:

@@ -16,7 +16,7 @@ from appliance.cluster.backup.values import RestorePlan
 from appliance.cluster.json_values import from_json, to_json
 from appliance.features.backup.jobs.install import remove_copy
 from appliance.features.backup.jobs.specs import Site
-from appliance.features.backup.windows import History
+from appliance.features.backup.windows import history_of
 from appliance.frozen import frozen
 from appliance.postgres.datadir.swap import new_copy
 from appliance.postgres.jobs.runner import Job, job_mark
@@ -47,7 +47,7 @@ class Opened:
             plan.stanza == own.stanza
             and plan.target.backup in {own.target.backup, own.backup.label}  # a named backup may be a damaged one
             and self.database in {"", database}
-            and History(plan.timeline, plan.history, plan.segment_bytes).contains(written, lsn)
+            and history_of(plan).contains(written, lsn)
             and (lsn == stop_lsn(plan) or (lsn < stop_lsn(plan) and not self.timeline))
         )
 

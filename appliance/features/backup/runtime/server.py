@@ -6,6 +6,7 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 
+from appliance.background import poll_until
 from appliance.cluster.addresses import join_address, split_address
 from appliance.cluster.records import OperationKind
 from appliance.features.backup.host import prepare
@@ -35,10 +36,9 @@ class BackupServer:
     def start(self, operation: str, member: str) -> Server:
         """Raises PostgresError."""
         config, until_s = self._context.config, time.monotonic() + _START_LIMIT_S
-        while not self._is_wanted(operation, member):  # this node may apply the operation later than the standby
-            if time.monotonic() > until_s:
-                raise PostgresError(f"it is not the primary, or {member} is not taking backup {operation}")
-            time.sleep(0.05)
+        # This node may apply the operation later than the standby.
+        if not poll_until(lambda: self._is_wanted(operation, member), _START_LIMIT_S, 0.05):
+            raise PostgresError(f"it is not the primary, or {member} is not taking backup {operation}")
         prepare(config)
         if config.tls is None or config.backup is None:
             raise PostgresError("backup.from: standby needs the section `tls` in node.yml")
