@@ -62,7 +62,7 @@ class History:
     def read(self, start_s: float, end_s: float) -> Iterator[Summary]:
         """Yield the summaries that begin in this range."""
         for hour in range(int(start_s // HOUR_S), int(end_s // HOUR_S) + 1):
-            yield from self._read(self._file(hour * HOUR_S), start_s, end_s)
+            yield from decode(self._lines(self._file(hour * HOUR_S)), start_s, end_s)
 
     def read_json(self, start_s: float, end_s: float) -> Iterator[dict[str, Any]]:
         """Yield the same as `read`, in JSON form, which is several times quicker."""
@@ -71,12 +71,9 @@ class History:
 
     def first_s(self) -> float | None:
         for name in sorted(self._names()):
-            for summary in self._read(self._directory / name, 0, float("inf")):
+            for summary in decode(self._lines(self._directory / name), 0, float("inf")):
                 return summary.start_s
         return None
-
-    def _read(self, file: Path, start_s: float, end_s: float) -> Iterator[Summary]:
-        return decode(self._lines(file), start_s, end_s)
 
     def _lines(self, file: Path) -> list[bytes]:
         with suppress(OSError), file.open("rb") as opened:

@@ -207,7 +207,7 @@ class Sampler:
             notices=tuple(self.transactions.notices(self._member, policy)),
             blind_spots=tuple(blind_spots(totals.logging, self._log.problem, policy)) if totals is not None else (),
             cores=self._cores,
-            blockers=tuple(words.tree_lines(rows[:_LINES_REPORTED])) if has_lasted else (),
+            blockers=tuple(map(words.tree_line, rows[:_LINES_REPORTED])) if has_lasted else (),
             holders=words.describe_holders(totals.holders) if totals is not None and is_scarce else "",
             lock_waiters=len(waits),
             lock_wait_s=int(max(waits, default=0)),

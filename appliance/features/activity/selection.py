@@ -1,8 +1,8 @@
 """Terminate the client sessions of a role, of a database or of a running statement, and verify that they have ended."""
 
-import time
 from contextlib import closing
 
+from appliance.background import poll_until
 from appliance.features.activity import signals, sql
 from appliance.features.activity.messages import Signalled, TerminateSelected
 from appliance.features.activity.rules.sample import CLIENT
@@ -70,10 +70,10 @@ def terminate_selected(monitor: Monitor, member: str, asked: TerminateSelected) 
                 sent = {row[0]: row[1] for row in rows}
                 spared |= {key for key in keys if key in sent and sent[key] is None}
                 keys = [key for key in keys if sent.get(key) == "t"]
-                remaining = _await_end(monitor, keys)
+                have_ended = poll_until(lambda: not _remaining(monitor, keys), signals.END_LIMIT_S, _POLL_S)
             except PostgresError as error:
                 return Signalled("outcome.unknown", f"the sessions {where} may have been terminated: {error}")
-            code, verb = ("outcome.unknown", "signalled ") if remaining else ("", "terminated ")
+            code, verb = ("", "terminated ") if have_ended else ("outcome.unknown", "signalled ")
     if not keys and spared:
         return Signalled(
             "session.committing", f"every session {where} waits for a synchronous standby to confirm its commit"
@@ -94,11 +94,5 @@ def terminate_selected(monitor: Monitor, member: str, asked: TerminateSelected) 
     )
 
 
-def _await_end(monitor: Monitor, keys: list[str]) -> int:
-    """Return how many of the sessions remain at the limit."""
-    until_s = time.monotonic() + signals.END_LIMIT_S
-    while True:
-        remaining = int(monitor.execute(_REMAINING, [",".join(keys)], limit_s=sql.LIMIT_S)[0][0] or 0)
-        if not remaining or time.monotonic() > until_s:
-            return remaining
-        time.sleep(_POLL_S)
+def _remaining(monitor: Monitor, keys: list[str]) -> int:
+    return int(monitor.execute(_REMAINING, [",".join(keys)], limit_s=sql.LIMIT_S)[0][0] or 0)

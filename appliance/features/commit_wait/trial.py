@@ -10,16 +10,12 @@ from pathlib import Path
 from appliance.node.runtime.privileges import drop
 from appliance.postgres.client.connection import SqlConnection
 from appliance.postgres.jobs.scratch_server import LIMIT_S, scratch_server
-from appliance.postgres.util.binaries import Binaries, find
+from appliance.postgres.util.binaries import find
 from appliance.postgres.util.errors import PostgresError
 
 _REACTION_S = 0.2
+_SETTINGS = {"synchronous_standby_names": "absent"}
 _WAITS = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
-
-
-def trial(binaries: Binaries, module: Path, data_dir: Path) -> None:
-    with scratch_server(binaries, module, data_dir, {"synchronous_standby_names": "absent"}) as conninfo:
-        _interrupt(conninfo)
 
 
 def _interrupt(conninfo: str) -> None:
@@ -44,7 +40,10 @@ if __name__ == "__main__":
     os.chdir("/")
     drop()
     try:
-        with tempfile.TemporaryDirectory() as directory:
-            trial(find(Path(sys.argv[1])), Path(sys.argv[2]), Path(directory))
+        with (
+            tempfile.TemporaryDirectory() as directory,
+            scratch_server(find(Path(sys.argv[1])), Path(sys.argv[2]), Path(directory), _SETTINGS) as superuser,
+        ):
+            _interrupt(superuser)
     except (OSError, PostgresError) as error:
         sys.stdout.write(str(error))

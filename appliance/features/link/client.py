@@ -27,7 +27,7 @@ def accept(ticket: Ticket, own: Card, *, dry_run: bool = False) -> Card:
     for member, place in ticket.card.members.items():
         try:
             with Connection.open(ticket.link, ticket.card, member, None) as connection:
-                answer: Answer = connection.ask(Accept(ticket.secret, own, dry_run), Answer, _ACCEPT_LIMIT_S)
+                answer = connection.ask(Accept(ticket.secret, own, dry_run), Answer, _ACCEPT_LIMIT_S)
             return checked(answer.card, ticket.card.cluster)
         except DeclinedError:
             raise
@@ -108,7 +108,7 @@ class Watcher:
         while is_current() and not is_old(connection):
             question = self._question()
             question, sent_s = replace(question, known="" if question.takes_over else version), boottime_s()
-            answer: Answer = connection.ask(question, Answer, WATCH_S + OPEN_LIMIT_S)
+            answer = connection.ask(question, Answer, WATCH_S + OPEN_LIMIT_S)
             self.note(checked(answer.card, self.card.cluster))
             if not answer.current:
                 return "" if answer.leader == self.member else answer.leader

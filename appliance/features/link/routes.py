@@ -2,7 +2,6 @@
 
 import secrets
 import time
-from datetime import UTC, datetime
 from typing import Annotated
 
 from pydantic import Field
@@ -19,6 +18,7 @@ from appliance.cluster.links.values import Link, LinkKind
 from appliance.features.link import token
 from appliance.features.link.rules.admission import AcceptRequest, InviteRequest, RemoveRequest
 from appliance.frozen import frozen, replace
+from appliance.words import iso_time
 
 _LONGEST_S = 30 * 86400.0
 router = Router(prefix="/api/v1/links", dependencies=[TOKEN])
@@ -80,8 +80,7 @@ async def invite_link(asked: Submitted, body: LinkInviteBody = LinkInviteBody())
     ticket = token.Ticket(
         link.id, link.kind, secret, replace(card, primary=""), max(r.server_version for r in reports) // 10000
     )
-    expires_at = datetime.fromtimestamp(expires_s, UTC).isoformat(timespec="seconds")
-    return answer(LinkInvited(link.id, link.kind, ticket.encode(), expires_at), 201)
+    return answer(LinkInvited(link.id, link.kind, ticket.encode(), iso_time(expires_s)), 201)
 
 
 @router.post("", response_model=None, responses=ORDERED)

@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Self, TypeVar
 
 from cryptography import x509
 
@@ -22,6 +22,7 @@ from raft import address, certificates, tls
 from raft.errors import ReplicaError
 from raft.net.connection import LINK_MARK
 
+T = TypeVar("T")
 OPEN_LIMIT_S = 2.0
 _SILENCE_S = 5.0
 _LENGTH = struct.Struct(">I")
@@ -130,7 +131,7 @@ class Connection:
                 raise LinkError(f"sent a message of {size_bytes} bytes; the limit is {_LIMIT_BYTES}")
             return decode(_read(self._socket, size_bytes, until_s))
 
-    def ask(self, message: object, expected: type, limit_s: float) -> Any:
+    def ask(self, message: object, expected: type[T], limit_s: float) -> T:
         self.send(message)
         answer = self.receive(limit_s)
         if isinstance(answer, Declined):

@@ -80,16 +80,16 @@ def _usage(peer: Peer) -> dict[str, Usage]:
     """A router is not trusted, so limit what it has sent."""
     return {
         name: Usage(
-            open=_count(each.open),
-            wanted=_count(each.wanted),
-            limit=_count(each.limit),
+            open=plausible(each.open),
+            wanted=plausible(each.wanted),
+            limit=plausible(each.limit),
             on_standby=each.on_standby,
-            pinned=0 if name == SESSIONS else _count(min(each.pinned, each.open, each.wanted)),
+            pinned=0 if name == SESSIONS else plausible(min(each.pinned, each.open, each.wanted)),
         )
         for name, each in peer.status.usage.items()
         if name in ENDPOINTS
     }
 
 
-def _count(number: int) -> int:
+def plausible(number: int) -> int:
     return min(max(0, number), _MOST)

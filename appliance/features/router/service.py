@@ -17,7 +17,7 @@ from appliance.cluster.records import Order, RouterToken
 from appliance.cluster.state import ClusterState
 from appliance.features.link.token import digest
 from appliance.features.router import messages
-from appliance.features.router.budget import Budget, SessionCount
+from appliance.features.router.budget import Budget, SessionCount, plausible
 from appliance.features.router.hub import MOST_ROUTERS, RECORD_BYTES, Hub, Peer
 from appliance.features.router.messages import (
     HEARTBEAT_S,
@@ -297,8 +297,8 @@ class RouterService(Service):
             connected=len(connected),
             lost=len(peers) - len(connected),
             failing=sum(bool(status.problem) for status in connected),
-            clients=sum(_count(status.clients) for status in connected),
-            waiting=sum(_count(status.waiting) for status in connected),
+            clients=sum(plausible(status.clients) for status in connected),
+            waiting=sum(plausible(status.waiting) for status in connected),
             over_budget=0 < self._budget.total < roles * sum(map(floor_of, ENDPOINTS)),
             unprotected=sum(bool(status.unprotected) for status in connected if status.state != "starting"),
             blocked=sum(status.blocked for status in connected),
@@ -340,10 +340,6 @@ def _valid(state: ClusterState) -> dict[str, RouterToken]:
     return {token.id: token for token in state.router_tokens if not token.revoked}
 
 
-def _count(number: int) -> int:
-    return min(max(0, number), 10**6)
-
-
 def _describe(peer: Peer) -> RouterView:
     """A router is not trusted, so limit what it has sent."""
 
@@ -357,14 +353,14 @@ def _describe(peer: Peer) -> RouterView:
         address=peer.address,
         state="lost" if peer.socket is None else text(status.state),
         primary=text(status.primary),
-        clients=_count(status.clients),
-        waiting=_count(status.waiting),
+        clients=plausible(status.clients),
+        waiting=plausible(status.waiting),
         version=text(status.version),
         pgbouncer=text(status.pgbouncer),
         problem=text(status.problem, 300),
         unprotected=text(status.unprotected, 300),
         client_sslmode=text(status.client_sslmode),
-        pinned=None if status.pinned is None else _count(status.pinned),
+        pinned=None if status.pinned is None else plausible(status.pinned),
         pgbouncer_update=text(status.pgbouncer_update),
         pgbouncer_patched=status.pgbouncer_patched is True,
         not_pooled=text(status.not_pooled, 300),

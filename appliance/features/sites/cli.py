@@ -11,7 +11,6 @@ from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Table, emit, say
 from appliance.features.standby.cli import is_writable, wait_until
-from appliance.frozen import replace
 
 _LIMIT_S = 30.0
 
@@ -19,8 +18,8 @@ _LIMIT_S = 30.0
 def switchover(to: str, reason: str, manner: RunOptions, **accepted: bool) -> int:
     name, question = secrets.token_hex(8), f"Stop writes for about two seconds and make {to} the primary site?"
     body = {"to": to, "reason": reason, **accepted}
-    change = ChangeRequest("site switchover", "/api/v1/site/switchover", body, question)
-    client, change = connect(), replace(change, limit_s=_LIMIT_S)
+    change = ChangeRequest("site switchover", "/api/v1/site/switchover", body, question, limit_s=_LIMIT_S)
+    client = connect()
     if manner.yes and not manner.dry_run:
         checks = change.send(client, dry_run=True).body.get("checks", [])
         say(sys.stderr, *(f"note: {check['detail']}" for check in checks if check["code"] == "site.settings"))

@@ -42,7 +42,7 @@ class PasswordFetch:
     def _fetch(self, watcher: Watcher, _: IsCurrent) -> float:
         try:
             with watcher.connect(watcher.card.primary) as connection:
-                answer: Passwords = connection.ask(AskPasswords(), Passwords, OPEN_LIMIT_S)
+                answer = connection.ask(AskPasswords(), Passwords, OPEN_LIMIT_S)
             self._arrived.append((watcher.link, Credentials.from_json(answer.credentials)))
             self.problem = ""
             self._wake()

@@ -166,10 +166,9 @@ class SiteService(Service):
         )
         try:
             with watcher.connect(watcher.member) as connection:
-                answer: OperatorAnswer = connection.ask(asked, OperatorAnswer, _RELAY_LIMIT_S)
+                return connection.ask(asked, OperatorAnswer, _RELAY_LIMIT_S)
         except LinkError as error:
             return OperatorAnswer("unknown", request.id, "outcome.unknown", f"{watcher.card.cluster}: {error}")
-        return answer
 
 
 def _confirmable(state: ClusterState) -> int:

@@ -4,7 +4,7 @@ Programs also wait for locks on purpose: the instances of a deployment, candidat
 The lock, the waiter's statement and the blocker's state tell these from an outage (docs/decisions/0096).
 """
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from enum import Enum, auto
 from typing import NamedTuple
@@ -239,9 +239,7 @@ def _first_wait(queue: Queue) -> Wait:
     first_of = dict[int, Wait]()
     for wait in queue.tree.waits:
         first_of[wait.session.pid] = first_of.get(wait.blocker, wait)
-    sizes = defaultdict[int, int](int)
-    for wait in queue.waits:
-        sizes[first_of[wait.session.pid].session.pid] += 1
+    sizes = Counter(first_of[wait.session.pid].session.pid for wait in queue.waits)
     return first_of[max(sizes, key=sizes.__getitem__)]
 
 

@@ -1,6 +1,6 @@
 """Describe sessions for findings and the status page. These are open, so they get no text that a client has chosen."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 
 from appliance.features.activity.rules.sample import CLIENT, Holder
 from appliance.features.activity.rules.summary import Blocked, Process
@@ -50,10 +50,6 @@ def tree_line(row: Blocked) -> str:
     waited = span(row.waited_s) if row.waited_s else "under 1 s"
     blocks = f", and blocks {row.blocks}" if row.blocks else ""
     return f"{'   ' * (row.depth - 1)}└─ {subject} {waited} for {row.lock}{blocks}"
-
-
-def tree_lines(rows: Iterable[Blocked]) -> Iterator[str]:
-    return map(tree_line, rows)
 
 
 def describe_holders(holders: Sequence[Holder]) -> str:

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import field
-from typing import Literal
+from typing import ClassVar, Literal
 
 from appliance.cluster.citus.commands import AcknowledgeRestores, ChangeRemoval, NoteRebalance
 from appliance.cluster.citus.groups import linked_groups, lone_restores
@@ -16,8 +16,8 @@ from appliance.ha.model import conflicts
 from appliance.ha.model.checks import Check, runs_owner_code
 
 EXAMINE_LIMIT_S = 7 * 86400.0
-"""Only the connection of a request has this timeout. The primary ends statements that stand still."""
-"""Citus asks every worker for the size of every shard."""
+"""Citus asks every worker for the size of every shard. Only the connection of a request has this timeout: the primary
+ends statements that stand still."""
 
 
 @frozen
@@ -27,10 +27,7 @@ class RebalanceRequest:
     jobs: Mapping[str, int] = field(default_factory=dict, hash=False)
     """set by the Raft leader"""
     kind: Literal["citus_rebalance"] = "citus_rebalance"
-
-    @property
-    def tests_s(self) -> float:
-        return EXAMINE_LIMIT_S
+    tests_s: ClassVar[float] = EXAMINE_LIMIT_S
 
 
 @frozen
@@ -40,10 +37,7 @@ class RemoveGroupRequest:
     block_writes: bool = False
     cancel: bool = False
     kind: Literal["citus_remove"] = "citus_remove"
-
-    @property
-    def tests_s(self) -> float:
-        return EXAMINE_LIMIT_S
+    tests_s: ClassVar[float] = EXAMINE_LIMIT_S
 
 
 @frozen

@@ -64,8 +64,7 @@ def _ask(watcher: Watcher, operation: str, request: AskHold) -> HoldSeen:
         try:
             if primary := watcher.card.primary:
                 with watcher.connect(primary) as connection:
-                    answer: HoldSeen = connection.ask(request, HoldSeen, limit_s)
-                return answer
+                    return connection.ask(request, HoldSeen, limit_s)
         except LinkError as error:
             problem = str(error)
         time.sleep(_RETRY_S)

@@ -70,10 +70,6 @@ class CitusService(Service):
         self._inputs: dict[str, object] = {}
         self._groups: tuple[float, tuple[GroupView, ...]] = (-_VIEW_LASTS_S, ())
 
-    @property
-    def _shown(self) -> NodeSnapshot | None:
-        return self.runtime.snapshot
-
     def plan(self, shown: NodeSnapshot) -> Iterator[Job]:
         state = shown.state
         if not self._shared.config.postgres_address:
@@ -102,12 +98,12 @@ class CitusService(Service):
         return before != inputs
 
     def amend(self, report: Report) -> Report:
-        if self._shown is None or self._shown.policy.citus is None:
+        if self.runtime.snapshot is None or self.runtime.snapshot.policy.citus is None:
             return report
         return replace(report, citus=self._keeper.report, hold=self._hold.answer)
 
     def alerts(self) -> Iterator[Alert]:
-        if self._shown is None or self._shown.policy.citus is None:
+        if self.runtime.snapshot is None or self.runtime.snapshot.policy.citus is None:
             return
         unknown = sorted(
             f"cannot resolve the host {host}" for host, found in self._access.resolved.items() if not found
@@ -116,7 +112,7 @@ class CitusService(Service):
         yield from (Alert("citus.failed", problem, _HINT) for problem in problems)
 
     def _now(self) -> Round | None:
-        shown, state = self._shown, self._cluster.view().state
+        shown, state = self.runtime.snapshot, self._cluster.view().state
         if shown is None or shown.policy.citus is None or state.appointment is None or state.primary != shown.node:
             return None
         present = CurrentStatus.at(shown, boottime_s())
@@ -147,8 +143,8 @@ class CitusService(Service):
 
     def _told(self) -> tuple[GroupView, ...]:
         now_s = boottime_s()
-        if now_s - self._groups[0] > _VIEW_LASTS_S and self._shown is not None:
-            view = cluster_view(self._shown, now_s).citus
+        if now_s - self._groups[0] > _VIEW_LASTS_S and self.runtime.snapshot is not None:
+            view = cluster_view(self.runtime.snapshot, now_s).citus
             groups = [each for each in view.groups if view.group in {COORDINATOR, each.group}] if view else []
             self._groups = now_s, tuple(replace(each, rows=()) for each in groups)
         return self._groups[1]

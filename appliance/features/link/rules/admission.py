@@ -1,7 +1,7 @@
 """The requests `link invite`, `link accept` and `link remove`."""
 
 from dataclasses import field
-from typing import Literal
+from typing import ClassVar, Literal
 
 from appliance.cluster.apply import apply
 from appliance.cluster.commands import Command
@@ -33,10 +33,7 @@ class AcceptRequest:
     """the token's; the Raft leader replaces it with the inviter's answer"""
     major: int = 0
     kind: Literal["link_accept"] = "link_accept"
-
-    @property
-    def tests_s(self) -> float:
-        return 20.0
+    tests_s: ClassVar[float] = 20.0
 
 
 @frozen

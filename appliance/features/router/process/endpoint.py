@@ -50,7 +50,9 @@ class Endpoint:
         """in force, without connections to its `draining` servers"""
         self._last: Route | None = None
         self._loaded: Mapping[str, str] = {}
-        self._pid, self._paused_s = 0, 0.0
+        self.pid = 0
+        """0 until its PgBouncer has answered"""
+        self._paused_s = 0.0
         self._unanswered = 0
         """the checks in a row that PgBouncer has not answered"""
         self._addresses: dict[str, frozenset[Target]] = {}
@@ -77,11 +79,6 @@ class Endpoint:
         self._adopt()
         self.thread = Thread(target=self._run, name=name, daemon=True)
         self.thread.start()
-
-    @property
-    def pid(self) -> int:
-        """0 until its PgBouncer has answered."""
-        return self._pid
 
     @property
     def version(self) -> Version:
@@ -301,7 +298,7 @@ class Endpoint:
                 with suppress(PostgresError):  # let the transactions finish
                     control.run("PAUSE", limit_s=route.drain_timeout_s)
             child.kill(control.file)
-            self._pid = 0
+            self.pid = 0
         try:
             pools = control.pools()
         except PostgresUnreachable:
@@ -314,14 +311,14 @@ class Endpoint:
             self._write(files_of(self.name, route, self._options, process, self._demand.pools(route), own))
             child.start(self._options.pgbouncer, control)
             pools = []
-        if control.pid != self._pid:
+        if control.pid != self.pid:
             version = parse_version(control.run("SHOW VERSION")[0]["version"])
             running = control.settings()
             tracked = parameter_names(running.get("track_extra_parameters", ""))
             is_pooled = running["pool_mode"] != "session"
             shares_statements = is_pooled and running.get(STATEMENTS, "0") != "0"
             self._process = Process(version, tracked, is_pooled, shares_statements)
-            self._pid, self._loaded, self._last = control.pid, {}, None
+            self.pid, self._loaded, self._last = control.pid, {}, None
             control.drop_timer()
             control.await_logins()
             if self._must_restart(route, own):  # an earlier router has left it
@@ -344,7 +341,7 @@ class Endpoint:
 
         After a mere reload, a connected client would go on without its session's state, or without its statements.
         """
-        if not self._pid:
+        if not self.pid:
             return False
         running = self._process
         new = config.process_at_start(self.name, self.version, route, own)

@@ -129,9 +129,7 @@ class Follower:
             if not channel.problem and (offer := offers.offer_in(channel.view)) is not None:
                 self._sessions[channel.place.postgres] = offer
             self._pinned[channel.place.postgres] = channel.pinned.pids
-        offered = self._offer_of(self.stored.primary)
-        if offered != self.stored.sessions:
-            self.stored = replace(self.stored, sessions=offered)
+        self.stored = replace(self.stored, sessions=self._offer_of(self.stored.primary))
 
     def _offer_of(self, server: str) -> Sessions:
         return offers.for_server(self._sessions.get(server), self._cluster_offer, self.stored.sessions)

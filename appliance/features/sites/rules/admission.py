@@ -1,7 +1,7 @@
 """The requests `site switchover`, `site promote` and `site resume`."""
 
 from collections.abc import Iterator, Mapping
-from typing import Literal
+from typing import ClassVar, Literal
 
 from appliance.cluster import data_loss
 from appliance.cluster.archive_replay.sources import promotes_site
@@ -43,10 +43,7 @@ class SiteSwitchover:
     allow_unfit: bool = False
     allow_slot_loss: bool = False
     kind: Literal["site_switchover"] = "site_switchover"
-
-    @property
-    def tests_s(self) -> float:
-        return 10.0  # a standby site forwards it
+    tests_s: ClassVar[float] = 10.0  # a standby site forwards it
 
 
 @frozen

@@ -113,19 +113,17 @@ class ReadinessWatch:
 
     def _is_proven(self, shown: NodeSnapshot, survey: Survey, kept: KeptSlot, slot: LocalSlot) -> bool:
         """The primary has kept all catalog rows from its own horizon on, and keeps them for this copy once pinned."""
-        if not survey.in_recovery:
-            if self._needed.get(kept.id, 0) is None:  # promoted without a proof
-                self._needed[kept.id] = proof.horizon(None, shown.report.vitals.transactions)
-        else:
+        if survey.in_recovery:
             pinned, horizon = _protection(shown, survey, kept, slot.catalog_xmin)
             if pinned and self._needed.get(kept.id) is None:
                 self._needed[kept.id] = horizon
             elif pinned is False:
                 self._needed[kept.id] = None
-        if survey.in_recovery:
             self._needed.setdefault(kept.id, None)
         elif kept.id not in self._needed:
             return True
+        elif self._needed[kept.id] is None:  # promoted without a proof
+            self._needed[kept.id] = proof.horizon(None, shown.report.vitals.transactions)
         needed = self._needed[kept.id]
         return needed is not None and proof.reaches(slot.catalog_xmin, needed)
 

@@ -27,8 +27,7 @@ from appliance.postgres.client.session import open_session
 from appliance.postgres.util.errors import PostgresError
 
 WORK_LIMIT_S = 3600.0
-"""Without progress. A new slot waits for the transactions that are running."""
-"""Creating a slot waits for every running transaction, and an advance may decode much WAL."""
+"""Without progress. Creating a slot waits for every running transaction, and an advance may decode much WAL."""
 _START = re.compile(r'\s*START_REPLICATION\s+SLOT\s+"?(\w+)"?\s+LOGICAL\s+([0-9A-F]+/[0-9A-F]+)', re.IGNORECASE)
 _POLL = f"""
 SELECT json_build_object(
