@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 from appliance.cluster.activity.policy import ActivityPolicy
-from appliance.features.activity import catalogs, sql, waiters
+from appliance.features.activity import catalogs, sql
 from appliance.features.activity.blind_spots import blind_spots
 from appliance.features.activity.log_errors import is_client_error, read_failures
 from appliance.features.activity.rules import failures, findings, words
@@ -115,7 +115,7 @@ class Sampler:
         seconds = began_s - self.sampled_s
         is_lasting = any(self._queues.duration_s(tree) >= _NAME_AFTER_S for tree in trees)
         names = self.names.of(trees, 0.0 if is_lasting else _NAME_AFTER_S)
-        intents = waiters.read_intents(self._monitor, self._queues.unexplained(trees, policy))
+        intents = sql.read_intents(self._monitor, self._queues.unexplained(trees, policy))
         self._queues.observe(sample, trees, intents, names, policy, began_s)
         rows = blocker_rows(sample, trees, names)
         if sample.totals is not None:

@@ -10,7 +10,7 @@ from typing import assert_never
 from appliance.cluster.activity.commands import NoteSignal
 from appliance.cluster.json_values import to_json
 from appliance.cluster.zones.members import zone_of
-from appliance.features.activity import finding_events, live, selection, signals
+from appliance.features.activity import finding_events, live, signals
 from appliance.features.activity.history import HOUR_S
 from appliance.features.activity.messages import (
     AskActivity,
@@ -312,7 +312,7 @@ class ActivityService(Service):
         if isinstance(asked, Signal):
             result = signals.signal(self._new_monitor(), self._name, asked, has_commit_wait=is_protected)
         else:
-            result = selection.terminate_selected(self._new_monitor(), self._name, asked)
+            result = signals.terminate_selected(self._new_monitor(), self._name, asked)
         if asked.dry_run or result.code not in {"", "outcome.unknown"}:
             return result
         self.runtime.run_soon("sample")

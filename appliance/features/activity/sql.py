@@ -4,6 +4,8 @@ import json
 from collections.abc import Collection
 from typing import Any
 
+from appliance.features.activity.rules.intents import Intent, intent_of
+from appliance.features.activity.rules.locks import Tree
 from appliance.features.activity.rules.sample import (
     PREPARED,
     STARTING,
@@ -19,6 +21,7 @@ from appliance.features.activity.rules.sample import (
 )
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.settings import SUPERUSER
+from appliance.postgres.util.errors import PostgresError
 
 LIMIT_S = 10.0
 _SAMPLE = f"""
@@ -138,6 +141,18 @@ SELECT -(transaction::text::int8), gid FROM pg_prepared_xacts WHERE -(transactio
 _EXAMPLES = """
 SELECT DISTINCT ON (datname, query_id) datname, query_id, query FROM pg_stat_activity WHERE query_id = ANY ($1::int8[])
 """
+_INTENTS = """
+WITH strong AS MATERIALIZED (
+  SELECT pid, database, relation, granted FROM pg_locks
+  WHERE locktype = 'relation' AND (NOT granted OR mode IN ('ShareLock', 'ShareRowExclusiveLock', 'AccessExclusiveLock'))
+)
+SELECT pid, query, date_part('epoch', clock_timestamp() - state_change), pid IN (
+    -- The lock that the others wait for proves nothing: it may come from LOCK TABLE.
+    SELECT pid FROM strong WHERE (database, relation) NOT IN (SELECT database, relation FROM strong WHERE NOT granted))
+FROM pg_stat_activity
+WHERE (state <> 'idle' OR pid = ANY ($1::int8[]))
+  AND datid IN (SELECT datid FROM pg_stat_activity WHERE pid = ANY ($1::int8[]))
+"""
 
 
 def read_sample(monitor: Monitor, major: int, *, totals: bool, locks: bool = False) -> Sample:
@@ -214,3 +229,19 @@ def read_statements(monitor: Monitor, pids: Collection[int]) -> dict[int, str]:
 
 def array(numbers: Collection[int]) -> str:
     return "{" + ",".join(map(str, numbers)) + "}"
+
+
+def read_intents(monitor: Monitor, trees: Collection[Tree]) -> dict[int, Intent]:
+    """Read why the roots and the busy sessions in their databases take their locks. Return none after an error."""
+    if not trees:
+        return {}
+    pids = {pid for tree in trees for pid in (tree.root.pid, tree.waits[0].session.pid)}
+    try:
+        rows = monitor.execute(_INTENTS, [array(pids)], limit_s=LIMIT_S)
+    except PostgresError:  # the queue must be reported in any case
+        return {}
+    by_text = {text: intent_of(text or "") for text in {row[1] for row in rows}}
+    return {
+        int(pid or 0): by_text[text]._replace(idle_s=float(idle_s or 0), has_changed_schema=has_changed == "t")
+        for pid, text, idle_s, has_changed in rows
+    }

@@ -18,5 +18,5 @@ FEATURE = Feature(
     used=lambda status: status.state.links,
     findings=(".status:link_findings",),
     views={"links": ".status:link_views"},
-    metrics=(".metrics:link_metrics",),
+    metrics=(".status:link_metrics",),
 )

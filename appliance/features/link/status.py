@@ -1,7 +1,8 @@
-"""Links in the status."""
+"""Links of every kind in the status and in `/metrics`."""
 
 from collections.abc import Iterator
 
+from appliance.api.http.prometheus import Page
 from appliance.cluster.addresses import parse_address
 from appliance.cluster.citus.groups import is_removed
 from appliance.cluster.links.values import Addresses, Link
@@ -45,3 +46,11 @@ def link_findings(present: CurrentStatus) -> Iterator[Finding]:
         if view.state == "down" and not is_removed(present.state):
             hint = f"check the peer and the way to its Raft port: {view.problem}" if view.problem else "check the peer"
             yield Finding("link.down", "degraded", "", f"{view.kind} {view.peer} does not answer {present.me}", hint)
+
+
+def link_metrics(page: Page, present: CurrentStatus) -> None:
+    """Leave out the link of a removed Citus worker, which is expected to be down."""
+    links = (link for link in link_views(present) if link.state != "invited")
+    rows = [{"peer": link.peer, "kind": link.kind, "value": link.state == "up"} for link in links]
+    if rows and not is_removed(present.state):
+        page.rows("appliance_link_up", "gauge", "1 if the peer answers this node.", rows)

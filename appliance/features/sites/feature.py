@@ -15,6 +15,6 @@ FEATURE = Feature(
     findings=(".status:site_findings",),
     notices=(".status:site_notices",),
     views={"site": ".status:site_view"},
-    metrics=(".metrics:site_metrics",),
+    metrics=(".status:site_metrics",),
     status_lines=(("Sites", "site", ".text:site_lines"),),
 )

@@ -1,6 +1,7 @@
 """A node's part in a site link: its questions and confirmations, the passwords, and the probe."""
 
 from base64 import b64encode
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
@@ -19,8 +20,8 @@ from appliance.features.link.messages import (
     Passwords,
 )
 from appliance.features.link.service import LinkService
+from appliance.features.link.wire import OPEN_LIMIT_S
 from appliance.features.sites import facts
-from appliance.features.sites.passwords import PasswordFetch
 from appliance.features.sites.rules.admission import SiteSwitchover
 from appliance.frozen import replace
 from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
@@ -34,6 +35,7 @@ from appliance.node.features.transfer import read_piece
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.source import hosts
 from appliance.node.source.login import linked_login
+from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.jobs.upgrade_directory import WorkDirectory
 from appliance.postgres.util.errors import PostgresError
 from appliance.status.current import CurrentStatus
@@ -45,6 +47,8 @@ _PIECE_BYTES = 180 << 10
 _RELAY_LIMIT_S = 8.0
 _PROBE_EVERY_S = 3.0
 _PROBE_LIMIT_S = 120.0
+_PASSWORDS_AGAIN_S = 2.0
+_PASSWORDS_LIMIT_S = 120.0
 
 
 class SiteService(Service):
@@ -173,3 +177,42 @@ class SiteService(Service):
 
 def _confirmable(state: ClusterState) -> int:
     return state.site.term.number if state.site is not None and follows(state) and not yields(state) else 0
+
+
+class PasswordFetch:
+    """A member of the standby site fetches the role passwords from the other site's primary."""
+
+    def __init__(self, wake: Callable[[], None]) -> None:
+        self._wake = wake
+        self._arrived = deque[tuple[str, Credentials]](maxlen=1)
+        self._fetched_over = ""
+        """Passwords that were never rotated have no time to compare, so each link is asked once."""
+        self.problem = ""
+
+    def take(self, watcher: Watcher) -> Credentials | None:
+        """Return the passwords to keep, when they have arrived. They replace the own ones even if they are older."""
+        if not self._arrived:
+            return None
+        self._fetched_over, credentials = self._arrived.pop()
+        return credentials if self._fetched_over == watcher.link else None
+
+    def discard(self) -> None:
+        self._arrived.clear()
+        self.problem = ""
+
+    def plan(self, watcher: Watcher, own: Credentials | None, theirs_at: str | None) -> Iterator[Job]:
+        if own is not None and own.rotated_at == theirs_at and self._fetched_over == watcher.link:
+            self.problem = ""
+        elif theirs_at is not None and watcher.card.primary:
+            yield Job("passwords", partial(self._fetch, watcher), _PASSWORDS_LIMIT_S, watcher.link)
+
+    def _fetch(self, watcher: Watcher, _: IsCurrent) -> float:
+        try:
+            with watcher.connect(watcher.card.primary) as connection:
+                answer = connection.ask(AskPasswords(), Passwords, OPEN_LIMIT_S)
+            self._arrived.append((watcher.link, Credentials.from_json(answer.credentials)))
+            self.problem = ""
+            self._wake()
+        except (LinkError, ValueError) as error:
+            self.problem = str(error)
+        return _PASSWORDS_AGAIN_S

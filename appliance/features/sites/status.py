@@ -1,8 +1,9 @@
-"""The two sites in the status."""
+"""The two sites in the status and in `/metrics`."""
 
 from collections.abc import Iterator, Mapping
 from typing import Literal
 
+from appliance.api.http.prometheus import Page
 from appliance.cluster.addresses import is_loopback, parse_address
 from appliance.cluster.links.values import Addresses, LinkKind
 from appliance.cluster.sites import settings
@@ -160,3 +161,19 @@ def site_notices(present: CurrentStatus) -> Iterator[Finding]:
     if conflict := settings.conflict(present.state) or (peer.conflict if peer is not None else ""):
         hint = "make the change in the primary site, or remove it in the standby site"
         yield Finding("site.settings", "advice", "", conflict, hint)
+
+
+def site_metrics(page: Page, present: CurrentStatus) -> None:
+    view = site_view(present)
+    if view is None:
+        return
+    page.gauge("appliance_site_primary", "1 if this site owns the term.", view.role == "primary")
+    page.gauge("appliance_site_term", "The term, which rises with each change of the primary site.", view.term)
+    page.gauge(
+        "appliance_site_peer_ready", "1 if the other site accepts writes, or could take over.", bool(view.peer_ready)
+    )
+    page.gauge("appliance_site_lag_bytes", "WAL that the standby site has not replayed.", view.lag_bytes)
+    if view.failover.state != "off":
+        ready = view.failover.state == "ready"
+        page.gauge("appliance_site_failover_ready", "1 if the standby site would take over automatically.", ready)
+    page.gauge("appliance_site_lease_seconds", "Time left on this node's site lease.", view.failover.lease_left_s)

@@ -8,14 +8,14 @@ FEATURE = Feature(
     routes=".routes:router",
     commands={"zones": ".commands:zones", "lost": ".commands:lost"},
     help_group="Zones, sites and Citus",
-    findings=(".findings:zone_findings",),
-    notices=(".findings:zone_notices",),
+    findings=(".status:zone_findings",),
+    notices=(".status:zone_notices",),
     views={
         "zones": ".status:zone_views",
         "lost": ".lost:lost_views",
         "peer_lost": ".lost:peer_lost_views",
         "lost_unknown": ".lost:unknown",
     },
-    metrics=(".metrics:zone_metrics",),
+    metrics=(".status:zone_metrics",),
     status_lines=(("Zones", "zones", ".text:zone_lines"),),
 )

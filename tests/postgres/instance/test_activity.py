@@ -9,7 +9,7 @@ import pytest
 
 from appliance.cluster.activity.policy import ActivityPolicy
 from appliance.cluster.records import Order
-from appliance.features.activity import catalogs, live, selection, signals, sql
+from appliance.features.activity import catalogs, live, signals, sql
 from appliance.features.activity.messages import Signal, TerminateSelected
 from appliance.features.activity.rules.locks import CONFLICTS, blocker_trees
 from appliance.features.activity.rules.sequences import sequence_alerts, with_use
@@ -430,7 +430,7 @@ def test_a_commit_that_waits_for_a_standby_is_not_signalled(pg, sessions):
 
 def selected(pg, *, user="", database="", query_id="", confirmed=None, dry_run=False):
     asked = TerminateSelected(user, database, query_id, confirmed, dry_run, Order())
-    return selection.terminate_selected(monitor(pg), "pg1", asked)
+    return signals.terminate_selected(monitor(pg), "pg1", asked)
 
 
 def pids(processes):

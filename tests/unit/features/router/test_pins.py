@@ -5,7 +5,7 @@ from random import Random
 
 from appliance.features.router.budget import Budget
 from appliance.features.router.messages import Usage
-from appliance.features.router.process.pins import Pins
+from appliance.features.router.process.demand import Pins
 from appliance.features.router.rules import shares
 from tests.unit.features.router.test_shares import claim, peer
 

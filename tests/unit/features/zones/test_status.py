@@ -6,8 +6,7 @@ import pytest
 
 from appliance.cluster.config import read_policy
 from appliance.cluster.zones.commands import SetZoneOut
-from appliance.features.zones.findings import zone_findings, zone_notices
-from appliance.features.zones.status import zone_views
+from appliance.features.zones.status import zone_findings, zone_notices, zone_views
 from appliance.ha.model.observation import Durability
 from appliance.ha.model.reports import ReportSeen
 from appliance.status.current import CurrentStatus
