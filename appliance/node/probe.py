@@ -141,7 +141,7 @@ def try_new_files(data_dir: str, _: str) -> Result:
     tablespaces = [os.path.join(links, name) for name in os.listdir(links)]
     devices, found = set[int](), list[Result]()
     for directory in (*own, *tablespaces):
-        try:
+        with suppress(FileNotFoundError):  # the tablespace was dropped
             path = os.readlink(directory) if os.path.islink(directory) else directory
             _say_step({"path": path})
             if (device := os.stat(directory).st_dev) not in devices:
@@ -149,8 +149,6 @@ def try_new_files(data_dir: str, _: str) -> Result:
                 devices.add(device)
                 _create_file(directory, sync=directory not in own)
                 found += [{**room(directory), "path": path}] if directory not in own else []
-        except FileNotFoundError:  # the tablespace was dropped
-            continue
     return min(found, key=lambda each: (each.get("inodes", 1 << 64), each["free"] / (each["total"] or 1)), default={})
 
 
@@ -282,10 +280,8 @@ def watch_space(place: str, data_dir: str, _: str) -> None:
     while True:
         found: Result = {}
         for name, directory in (("data", data_dir), ("wal", os.path.join(data_dir, "pg_wal"))):
-            try:
+            with suppress(OSError):  # the write reports it
                 found[name] = {**room(directory), "device": os.stat(directory).st_dev}
-            except OSError:  # the write reports it
-                continue
         say(place, found)
         low_bytes = LOW_SPACE_BYTES if found != last else LOW_SPACE_BYTES // 4
         last = found

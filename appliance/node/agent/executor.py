@@ -241,7 +241,7 @@ class Executor:
                 self._notes.write(damaged_copy.marked(self._notes.value, state, seen, needed=needed))
             case NoteFetching(needed):
                 desired = self._local.desired
-                desired.use_conditions(replace(desired.conditions, fetches_wal=needed))
+                desired.conditions = replace(desired.conditions, fetches_wal=needed)
             case BeginNotes(recovery, keep):
                 self._begin_notes(recovery, keep=keep)
             case MarkDirectory(incarnation, recovery):
@@ -249,7 +249,7 @@ class Executor:
             case Initialise():
                 self._local.builder.initialise(state, policy)
             case Clone(source, in_place):
-                self._local.jobs.note_clone_source(source)
+                self._local.jobs.clone_source = source
                 # Use the age of the files only: a restart of this process must not reset it.
                 kept = keeps_present(state, seen, self._local.builder.replaced_kept_s() or 0.0)
                 loss = automatic_loss(state, seen)

@@ -77,7 +77,7 @@ class Reloader:
         except OSError as error:
             self._found.put(f"could not store the new passwords: {error}")
             return
-        self._local.desired.use_parameters(config.postgresql.parameters)
+        self._local.desired.parameters = config.postgresql.parameters
         self._taken = True
         observer.me = replace(observer.me, tags=config.tags.announced)
         waiting = sorted(key for key, value in _needing_restart(config).items() if value != self._began_with[key])

@@ -116,8 +116,9 @@ class Reporter:
         leader = view.leader
         self._next_s = min(self._next_s, now_s + interval_s)  # the interval may have been shortened
         operations, self._operations = self._operations, {operation.id for operation in view.state.under_way}
+        # The coordinator may be waiting for an urgent change.
         # After an operation, the response brings the reports that ended it, which the next `status` must show.
-        if _news(self._last, report) or operations - self._operations:
+        if self._last is None or differs_urgently(self._last, report) or operations - self._operations:
             self._next_s = now_s  # even with a response outstanding, which may not trigger an iteration
         if self._sent is not None and self._sent.leader != leader:
             self._sent = None
@@ -196,10 +197,3 @@ class Reporter:
 
 def _all_alike(reports: Mapping[str, ReportSeen], before: Mapping[str, ReportSeen]) -> bool:
     return reports.keys() == before.keys() and all(alike(r.report, before[n].report) for n, r in reports.items())
-
-
-def _news(last: Report | None, report: Report) -> bool:
-    """Return whether the report has a change that the coordinator may be waiting for. It is then sent at once."""
-    if last is None:
-        return True
-    return differs_urgently(last, report)

@@ -5,6 +5,7 @@ Features only add evidence. If they fail, none arrives, as in a network partitio
 
 import math
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 
 from appliance.cluster.config import Policy
 from appliance.cluster.links.values import Authorities, LinkKind
@@ -108,12 +109,10 @@ class SiteLease:
         read_s, found = self._authorities
         if self._config.tls is None or boottime_s() - read_s < _READ_EVERY_S:
             return found
-        try:
+        with suppress(OSError, certificates.CertificateError):
             trusted = certificates.certificates_from_pem(self._config.tls.ca.read_bytes())
             names = tuple(certificates.subject_of(each).member for each in trusted)
             found = Authorities(self._config.cluster, names, certificates.certificates_to_pem(trusted).decode())
-        except (OSError, certificates.CertificateError):
-            pass
         self._authorities = boottime_s(), found
         return found
 

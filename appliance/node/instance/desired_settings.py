@@ -84,12 +84,6 @@ class DesiredSettings:
         """This node's own parameters, which override the cluster's."""
         self.conditions = Conditions()
 
-    def use_conditions(self, conditions: Conditions) -> None:
-        self.conditions = conditions
-
-    def use_parameters(self, parameters: Mapping[str, str]) -> None:
-        self.parameters = parameters
-
     def settings(self, state: ClusterState, policy: Policy, upstream: str) -> Settings:
         """Return the desired settings. `upstream` is a member's name, SOURCE, or empty for none."""
         if upstream == SOURCE:

@@ -49,9 +49,6 @@ class Jobs:
     def fileno(self) -> int | None:
         return self.current.fileno() if self.current is not None else None
 
-    def note_clone_source(self, member: str) -> None:
-        self.clone_source = member
-
     def answer(self, refusal: str) -> None:
         permission.answer(self._directory, refusal)
 

@@ -130,7 +130,7 @@ class Observer:
         storage = self._reader.storage(patience_s, foreign=server.adopting or is_stranger)
         storage = assembly.limited_by_age(storage, server, context.now_s)
         before = self._desired.conditions
-        self._desired.use_conditions(replace(before, room=refusing(instance, before.room, storage)))
+        self._desired.conditions = replace(before, room=refusing(instance, before.room, storage))
         return storage
 
     def _from_files(self, context: Context, server: ServerReading, instance: InstanceSeen | None) -> DirectorySeen:
@@ -165,8 +165,9 @@ class Observer:
 
         # The desired settings depend on this observation, so they are updated before they are compared.
         room = self._desired.conditions.room
-        conditions = assembly.conditions(context.state, seen, room, confirms_locally=self._reader.confirms_locally)
-        self._desired.use_conditions(conditions)
+        self._desired.conditions = assembly.conditions(
+            context.state, seen, room, confirms_locally=self._reader.confirms_locally
+        )
         seen = self._reader.with_rebuild(context, seen)
         seen = self._with_settings(context, seen)
         return self._reader.with_diagnostics(context, seen)

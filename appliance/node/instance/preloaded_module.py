@@ -36,9 +36,6 @@ class PreloadedModule:
         """The fingerprint at the last start; None if another node process started the server."""
         self._checked_s = self._tried_s = -math.inf
 
-    def configure(self, *, wanted: bool) -> None:
-        self.wanted = wanted
-
     def environment(self, base: dict[str, str], binaries: Binaries, blamed_for: FailedStart | None) -> dict[str, str]:
         """Return the environment for a start, without the module if it is blamed for the last one.
 

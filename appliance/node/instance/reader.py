@@ -453,8 +453,8 @@ class Reader:
         return replace(seen, commit_wait=self._local.commit_wait.seen)
 
     def _configure_modules(self, policy: Policy) -> None:
-        self._local.commit_wait.configure(wanted=policy.commit_wait != "off")
-        self._local.session_module.configure(wanted=policy.pooled_sessions != "off")
+        self._local.commit_wait.wanted = policy.commit_wait != "off"
+        self._local.session_module.wanted = policy.pooled_sessions != "off"
 
     def _observe_session_module(self, seen: Observation, state: ClusterState) -> None:
         module = self._local.session_module

@@ -113,7 +113,7 @@ class Server:
         self._files.prepare_archive(state, settings)
         self._histories_at_start = self._history_files()
         self.start(settings, None, self._installation.floor())
-        self._files.note_detached(detached=not (upstream or settings.restore_command))
+        self._files.started_detached = not (upstream or settings.restore_command)
         return self._desired.needs_logical(policy)
 
     def histories_for_restart(self, above: int) -> frozenset[int]:
@@ -128,7 +128,7 @@ class Server:
     def _prepare_start(self, state: ClusterState, policy: Policy) -> None:
         """After a failed start, remove what PostgreSQL refuses; if that is nothing, try its last working settings."""
         configuration, failed = self._installation.configuration, self._desired.conditions.failed_start
-        self._files.note_detached(detached=False)
+        self._files.started_detached = False
         configuration.last_good.put_back()
         settings = self._desired.settings(state, policy, "")
         take_back(self._data_dir, settings)
@@ -166,7 +166,7 @@ class Server:
             log_file=self._log_file,
             deadline=deadline,
         )
-        self._files.note_start(settings)
+        self._files.told = settings
         self._started_s = boottime_s()
 
     def mark_log(self) -> None:

@@ -59,12 +59,6 @@ class SettingsFiles:
         """The unexpected sync version and gate state that sessions showed when a reload was last repeated for that."""
         self._reloaded_s = 0.0
 
-    def note_start(self, settings: Settings) -> None:
-        self.told = settings
-
-    def note_detached(self, *, detached: bool) -> None:
-        self.started_detached = detached
-
     def forget_loaded(self) -> None:
         """Make the next comparison ask for a reload."""
         self.told = None

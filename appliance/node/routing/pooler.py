@@ -85,7 +85,7 @@ class Pooler:
         self.drain_timeout_s = self._section.drain_timeout
         self._old_logins = OldLogins(self._console)
         self._upkeep = upkeep.Upkeep(self._console)
-        self._sessions = PoolerSessions(self._console, self._directory / LISTEN, self._directory / DATABASES)
+        self.sessions = PoolerSessions(self._console, self._directory / LISTEN, self._directory / DATABASES)
         self.hba: tuple[str, ...] = ()
         """the primary's pg_hba rules; the control loop sets them before the first destination"""
         self.rules: PoolerHba = "ours"
@@ -102,14 +102,6 @@ class Pooler:
     @property
     def paused(self) -> bool:
         return self._console.paused
-
-    @property
-    def why_not_pooled(self) -> str:
-        return self._sessions.not_pooled
-
-    @property
-    def why_closed(self) -> str:
-        return self._sessions.closed
 
     def pause(self, epoch: int, longer_s: float = 0.0) -> str:
         """Pause until the next epoch, waiting `drain_timeout` for transactions. Return the error; empty on success.
@@ -268,10 +260,10 @@ class Pooler:
 
         Only a closed port makes libpq try the next host, and a reload cannot open or close one.
         """
-        write_if_changed(self._directory / LISTEN, f"listen_addr = {where}\n{self._sessions.settings}")
-        if bool(self._console.setting("listen_addr")) == bool(where) and not self._sessions.needs_restart:
+        write_if_changed(self._directory / LISTEN, f"listen_addr = {where}\n{self.sessions.settings}")
+        if bool(self._console.setting("listen_addr")) == bool(where) and not self.sessions.needs_restart:
             return True
-        self._sessions.needs_restart = False
+        self.sessions.needs_restart = False
         with suppress(PostgresUnreachable):
             self._console.start("SHUTDOWN")
         return False
@@ -297,11 +289,11 @@ class Pooler:
         write_if_changed(self._directory / RULES, "".join(f"{line}\n" for line in rules))
         tls = self._tls
         certificate = None if tls is None else Certificate.found(tls.ca, tls.cert, tls.key)
-        files = (target, self._users, rules, certificate, self._sessions.settings, self._old_logins.keeps_servers)
+        files = (target, self._users, rules, certificate, self.sessions.settings, self._old_logins.keeps_servers)
         self._console.run("SHOW VERSION")
         self._check_tls_files()
         self._check_rules()
-        if not self._listen("" if self._sessions.closed else "*"):
+        if not self._listen("" if self.sessions.closed else "*"):
             return
         databases = self._console.databases()
         if files != self._loaded or not _pointing_elsewhere(databases, target) <= self._elsewhere:
@@ -309,7 +301,7 @@ class Pooler:
                 self._console.await_logins()
             databases = self._reload(target)
             self._loaded = files
-            if self._sessions.is_overruled():
+            if self.sessions.is_overruled():
                 self._point_at(wanted, settings_version)
                 return
         self._discard_cache((wanted, settings_version, self._role_settings))
@@ -345,10 +337,10 @@ class Pooler:
 
     def _write_entry(self, target: Target, offered: Sessions | None) -> None:
         with suppress(PostgresUnreachable):  # PgBouncer needs the files even while it is down
-            if offered is not None or not self._sessions.connect_option:
-                self._sessions.choose(offered or Sessions())
+            if offered is not None or not self.sessions.connect_option:
+                self.sessions.choose(offered or Sessions())
             self._old_logins.observe(self._users or {})
-        entry = f"* = host={target[0]} port={target[1]}{self._sessions.entry_options}"
+        entry = f"* = host={target[0]} port={target[1]}{self.sessions.entry_options}"
         if write_if_changed(self._directory / DATABASES, f"[databases]\n{entry}\n"):
             self._loaded = None
 

@@ -119,9 +119,14 @@ class Router:
 
     def amend(self, report: Report) -> Report:
         if self._pooler is not None:
-            pooler = self._pooler
-            report = replace(report, has_pooler=True, pooler_limit=pooler.why_not_pooled, full_pools=pooler.full_pools)
-            report = replace(report, pooler_hba=pooler.rules, pooler_closed=pooler.why_closed)
+            report = replace(
+                report,
+                has_pooler=True,
+                pooler_limit=self._pooler.sessions.not_pooled,
+                full_pools=self._pooler.full_pools,
+                pooler_hba=self._pooler.rules,
+                pooler_closed=self._pooler.sessions.closed,
+            )
         return replace(report, addresses=self._addresses, routing_problem=self._problem)
 
     def drained(self, state: ClusterState) -> bool:

@@ -26,10 +26,8 @@ def run_user() -> pwd.struct_passwd:
     if os.geteuid() != 0:
         return pwd.getpwuid(os.geteuid())
     for name in RUN_USERS:
-        try:
+        with suppress(KeyError):
             return pwd.getpwnam(name)
-        except KeyError:
-            continue
     raise PrivilegeError(f"started as root, but no user {' or '.join(RUN_USERS)} exists to run as; create one")
 
 

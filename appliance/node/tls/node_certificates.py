@@ -2,7 +2,6 @@
 
 from collections.abc import Callable
 
-from appliance.cluster.addresses import split_address
 from appliance.cluster.state import ClusterState
 from appliance.config.model import NodeConfig
 from appliance.ha.model.reports import CertificateSeen, ServerCertificateSeen
@@ -10,7 +9,7 @@ from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.rpc import AnnounceKey, Renew, decode
 from appliance.node.tls.membership import MemberKeys
 from appliance.node.tls.renewal import Renewal
-from appliance.node.tls.server_certificate import ServerCertificate
+from appliance.node.tls.server_certificate import ServerCertificate, required_host
 from appliance.status.snapshot import NodeSnapshot
 from raft import PeerKey, Replica
 
@@ -26,7 +25,7 @@ class NodeCertificates:
         self._server: ServerCertificate | None = None
         if config.tls is None:
             return
-        host = split_address(config.postgres_address)[0] if config.postgres_address else ""
+        host = required_host(config)
         self._keys = MemberKeys(config, config.tls, replica)
         self._renewal = Renewal(config.tls, self._log_renewed, host, self._keys.issuers, config.postgresql.client_ca)
         if config.tls.server_ca is not None:

@@ -254,12 +254,6 @@ class Local:
     def current(self):
         return self.job
 
-    def note_clone_source(self, member):
-        self.clone_source = member
-
-    def use_conditions(self, conditions):
-        self.conditions = conditions
-
     def finish(self, error):
         self.job = self.host.job = None
 

@@ -34,7 +34,7 @@ def test_the_module_of_an_earlier_release_is_reported_and_replaced(copies, serve
     monkeypatch.setenv(modules.VARIABLE, str(own))
     monkeypatch.setattr(modules, "PACKAGED", packaged)
     member, module = copies("pg1"), SessionModule(tmp_path)
-    module.configure(wanted=True)
+    module.wanted = True
 
     def observed():
         module.check(server, at_once=True)

@@ -186,7 +186,6 @@ def nothing_there(directory):
         passwords=SimpleNamespace(credentials=None),
         desired=SimpleNamespace(
             conditions=Conditions(),
-            use_conditions=lambda _: None,
             parameters={},
             certificate=lambda: None,
             configuration_alerts=lambda *_, **__: (),
