@@ -2,7 +2,6 @@
 
 import time
 from collections.abc import Callable, Mapping
-from concurrent.futures import Future
 from typing import Protocol
 
 from appliance.cluster import oldest_format
@@ -36,12 +35,11 @@ from appliance.ha.model.linked.links import UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.node.leader.coordinator import BARRIER_LIMIT_S, CHANGE_LIMIT_S, PROPOSE_LIMIT_S, replicas_of
 from appliance.node.runtime.clock import wall_s, wall_time
-from appliance.node.runtime.cluster_access import ClusterAccess
-from appliance.node.runtime.rpc import Examine, Examined, MessageError, decode, encode
-from appliance.node.runtime.working_members import working_members
+from appliance.node.runtime.cluster_access import ClusterAccess, Unanswered
+from appliance.node.runtime.rpc import Examine, Examined
 from appliance.postgres.config.preload import RESTART
 from appliance.status.explain import seconds_between
-from raft import Applied, Outcome, Refused, Replica, ReplicaError, ReplicaStatus
+from raft import Applied, Outcome, Refused, Replica, ReplicaStatus
 
 EXAMINE_LIMIT_S = 15.0
 """Timeout for testing settings, which initializes and starts a temporary PostgreSQL on a host that may be busy."""
@@ -82,6 +80,7 @@ class RequestHandler:
     ) -> None:
         """`serving` returns the service of the feature that takes part in a kind of request."""
         self._replica = replica
+        self._cluster = ClusterAccess(replica)
         self._reports = reports
         self._election_max_s = election_max_s
         self._repeats = Repeats()
@@ -162,7 +161,7 @@ class RequestHandler:
         if spec.refused_by(checks) is None:
             for feature in FEATURES:
                 if feature.examines(wish, context.state):
-                    wish, more = feature.load(feature.examiner)(wish, context, ClusterAccess(self._replica))
+                    wish, more = feature.load(feature.examiner)(wish, context, self._cluster)
                     checks += more
             if spec.refused_by(checks) is None and (service := self._serving(wish.kind)) is not None:
                 wish, more = service.examine(wish, context)
@@ -182,7 +181,7 @@ class RequestHandler:
         )
         if leaving := _leaving_member(request.wish):  # a voter that has just hung still has a fresh report
             needed = (replicas.up & replicas.voters) - {status.name, leaving}
-            replicas = replace(replicas, up=(replicas.up - needed) | working_members(self._replica, needed))
+            replicas = replace(replicas, up=(replicas.up - needed) | self._cluster.working_members(needed))
         return RequestContext(
             id=request.id,
             order=Order(request.requester, request.reason, wall_time()),
@@ -207,13 +206,13 @@ class RequestHandler:
         if before.get(_SECTION) == after.get(_SECTION) and same_parameters and not new_source:
             return ()
         self._hear(wish)
-        question, reports = encode(Examine(after, before)), self._reports()
+        reports = self._reports()
         names = [m.name for m in present.members.values() if m.role is not NodeRole.WITNESS and m.maintenance is None]
         names = [name for name in names if present.upgrade is None or name != present.upgrade.kept]
         reachable = [name for name in names if name in reports and reports[name].age_s <= FRESH_S]
-        asked = {name: self._replica.request(name, question, EXAMINE_LIMIT_S) for name in reachable}
+        results = self._cluster.ask_each(dict.fromkeys(reachable, Examine(after, before)), EXAMINE_LIMIT_S)
         restart = usable_hint(present, reports, RESTART)
-        found = tuple(_examination(name, asked[name], restart) for name in sorted(asked))
+        found = tuple(_examination(name, results[name], restart) for name in sorted(results))
         untested = Check(
             "config.unexamined", "", False, "no member can test the settings: start a data node, or end its maintenance"
         )
@@ -254,7 +253,7 @@ class RequestHandler:
         member = spec_of(wish.kind).replayer(wish, state, self._reports())
         if member not in state.members or not sources.has_archive(state, read_policy(state.config.document)):
             return None
-        answer = ClusterAccess(self._replica).ask(member, SearchArchive(), SEARCH_LIMIT_S)
+        answer = self._cluster.ask(member, SearchArchive(), SEARCH_LIMIT_S)
         if isinstance(answer, ArchiveSearched):
             return answer.found
         problem = f"{member} has not searched the archive in time; it searches again before its promotion"
@@ -345,12 +344,10 @@ def _tried(request: requests.Request, context: RequestContext) -> tuple[Check, .
     return (Check(code, "", False, message),) if code else ()
 
 
-def _examination(name: str, asked: Future[bytes], restart: str) -> Check:
+def _examination(name: str, result: object, restart: str) -> Check:
     """Convert a member's test result to a check. A missing result fails the check."""
-    try:
-        result = decode(asked.result())
-    except (ReplicaError, MessageError) as error:
-        return _unexamined(name, str(error))
+    if isinstance(result, Unanswered):
+        return _unexamined(name, result.reason)
     if not isinstance(result, Examined):
         return _unexamined(name, "unexpected response")
     if result.untried:

@@ -34,6 +34,7 @@ from appliance.ha.model.checks import first_failed
 from appliance.ha.model.replicas import Replicas
 from appliance.node.membership.join_token import INCOMPLETE, JoinTicket
 from appliance.node.runtime.clock import wall_s, wall_time
+from appliance.node.runtime.cluster_access import ClusterAccess, Unanswered
 from appliance.node.runtime.rpc import (
     Admit,
     Admitted,
@@ -47,7 +48,6 @@ from appliance.node.runtime.rpc import (
     decode,
     encode,
 )
-from appliance.node.runtime.working_members import working_members
 from appliance.node.tls.certificates import read, read_authority
 from raft import Applied, Member, Members, Outcome, Refused, Replica, ReplicaError, certificates
 from raft.address import parse
@@ -72,6 +72,7 @@ class JoinServer:
     def __init__(self, config: NodeConfig, replica: Replica[ClusterState]) -> None:
         self._config = config
         self._replica = replica
+        self._cluster = ClusterAccess(replica)
         self._binding = threading.Lock()
         """two replacements at once must not each count on the vote that the other revokes"""
 
@@ -205,7 +206,7 @@ class JoinServer:
             return
         roles = {member.name: member.role for member in status.members.all}
         replicas = Replicas(
-            self._replica.view().leader or "", roles, working_members(self._replica, status.members.names)
+            self._replica.view().leader or "", roles, self._cluster.working_members(status.members.names)
         )
         failed = first_failed(check_replacement(self._replica.view().state, replicas, asked.member))
         if failed is not None:
@@ -350,10 +351,9 @@ class JoinServer:
         raise JoinError(f"no member can issue a certificate: {'; '.join(problems)}; start one that can, {remedy}")
 
     def _ask(self, name: str, question: Admit | Certify, kind: type[T]) -> T:
-        try:
-            answer = decode(self._replica.request(name, encode(question), CHANGE_LIMIT_S + 1.0).result())
-        except (ReplicaError, MessageError) as error:
-            raise JoinError(f"{name}: {error}") from error
+        answer = self._cluster.ask(name, question, CHANGE_LIMIT_S + 1.0)
+        if isinstance(answer, Unanswered):
+            raise JoinError(f"{name}: {answer.reason}")
         if isinstance(answer, Declined):
             raise JoinError(answer.reason)
         if not isinstance(answer, kind):

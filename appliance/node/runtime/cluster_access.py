@@ -2,7 +2,7 @@
 
 import math
 import secrets
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from concurrent.futures import Future, wait
 from typing import Any
 
@@ -10,12 +10,14 @@ from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Command
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen
-from appliance.node.runtime.rpc import AskIndex, MessageError, decode, encode
+from appliance.node.runtime.rpc import AskIndex, IndexAnswer, MessageError, decode, encode
 from raft import Applied, Outcome, Refused, Replica, ReplicaError, RequestTimeout, View
 
 __all__ = ["Applied", "ClusterAccess", "Refused", "ReplicaError", "Unanswered"]
 _PING_S = 60.0
 _LONGEST_S = 30 * 86400.0
+_WORKING_LIMIT_S = 1.5
+"""A member that takes longer to confirm its contact with the Raft leader counts as down."""
 
 
 @frozen
@@ -67,6 +69,14 @@ class ClusterAccess:
             except (ReplicaError, MessageError) as error:
                 answers[name] = Unanswered(str(error))
         return answers
+
+    def working_members(self, names: Iterable[str]) -> frozenset[str]:
+        """Return those of these members that pass a read barrier now. A connection or a report can outlive its host."""
+        answers = self.ask_each(dict.fromkeys(sorted(names), AskIndex()), _WORKING_LIMIT_S)
+        working = [name for name, answer in answers.items() if isinstance(answer, IndexAnswer) and not answer.problem]
+        # The key of a joined host has no identity until its node starts, so the answer came from the revoked host.
+        keys = self.view().state.access.keys
+        return frozenset(name for name in working if name not in keys or keys[name].identity)
 
     def fetch(self, member: str, question: object, limit_s: float) -> bytes | Unanswered:
         """Ask a question whose answer is plain bytes."""

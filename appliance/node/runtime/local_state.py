@@ -5,11 +5,12 @@ import json
 import os
 import secrets
 from collections.abc import Callable
+from concurrent.futures import Future, wait
 from pathlib import Path
-from threading import Event, Thread
 
+from appliance.background import in_background
 from appliance.cluster.json_values import from_json, to_json
-from appliance.frozen import replace
+from appliance.frozen import frozen, replace
 from appliance.ha.model.observation import Notes
 from appliance.postgres.datadir.incarnation import Incarnation
 from appliance.postgres.util.files import sync_directory, write_atomically
@@ -24,25 +25,13 @@ class NotesError(Exception):
     """notes.json cannot be read. It may have held a pledge, so the node refuses to start (R6, R13)."""
 
 
+@frozen
 class _Write:
     """Disk I/O on a thread of its own, which can be waited for with a timeout but not cancelled."""
 
-    def __init__(self, work: Callable[[], None], notes: Notes | None) -> None:
-        self.notes = notes
-        """what it writes to the notes file; None if it writes something else"""
-        self.error: Exception | None = None
-        self.done = Event()
-        try:
-            Thread(target=self._run, args=(work,), name="notes", daemon=True).start()
-        except RuntimeError as error:
-            raise OSError(errno.EAGAIN, str(error)) from error
-
-    def _run(self, work: Callable[[], None]) -> None:
-        try:
-            work()
-        except Exception as error:  # noqa: BLE001  raised by the thread that waits
-            self.error = error
-        self.done.set()
+    future: Future[None]
+    notes: Notes | None
+    """what it writes to the notes file; None if it writes something else"""
 
 
 class NotesFile:
@@ -69,7 +58,7 @@ class NotesFile:
         A write that timed out counts once it has succeeded. Otherwise a disk that is always slow would block progress.
         """
         late = self._late
-        if late is not None and late.done.is_set():
+        if late is not None and late.future.done():
             self._late = None
             self._accept(late)
         return self._value
@@ -127,25 +116,28 @@ class NotesFile:
 
     def _perform(self, work: Callable[[], None], notes: Notes | None, limit_s: float) -> None:
         if self._late is not None:
-            if not self._late.done.is_set():
+            if not self._late.future.done():
                 raise OSError(errno.ETIMEDOUT, "an earlier write has not finished; check the disk", str(self._path))
             # Not accepted: `notes` were derived without it, so `value` would show a pledge that this write removes.
             self._late = self._written = None
         self._fenced_since = 0
-        self._late = write = _Write(work, notes)
-        if not write.done.wait(limit_s):
+        try:
+            self._late = write = _Write(in_background(work, "notes"), notes)
+        except RuntimeError as error:  # out of threads
+            raise OSError(errno.EAGAIN, str(error)) from error
+        if wait([write.future], limit_s).not_done:
             raise OSError(errno.ETIMEDOUT, f"not written within {limit_s:g} s; check the disk", str(self._path))
         self._late = None
         self._accept(write)
-        if write.error is not None:
-            raise write.error
+        write.future.result()  # raises the error of a failed write
 
     def _accept(self, write: _Write) -> None:
         """Take over the result of a write that has ended."""
-        if write.error is None and write.notes is not None:
+        error = write.future.exception()
+        if error is None and write.notes is not None:
             self._written = write.notes
             self._value = replace(write.notes, fenced_epoch=max(write.notes.fenced_epoch, self._fenced_since))
-        elif write.error is not None and getattr(write.error, "errno", None) not in {errno.ENOSPC, errno.EDQUOT}:
+        elif error is not None and getattr(error, "errno", None) not in {errno.ENOSPC, errno.EDQUOT}:
             self._written = None  # it may have failed after the rename
 
     def end_epoch(self, epoch: int) -> None:
