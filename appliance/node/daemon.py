@@ -23,6 +23,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member, NodeRole
 from appliance.config.model import NodeConfig
+from appliance.config.tls import TlsSection
 from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
 from appliance.node.agent.callbacks import Callbacks
@@ -36,12 +37,11 @@ from appliance.node.agent.policies import Policies
 from appliance.node.agent.raft_events import RaftEvents
 from appliance.node.agent.reload import Reloader
 from appliance.node.agent.renewer import Renewer
-from appliance.node.agent.report_builder import ReportBuilder
+from appliance.node.agent.report import ReportBuilder
 from appliance.node.agent.reporter import ANSWER_LIMIT_S, Reporter
 from appliance.node.agent.shutdown_intent import ShutdownIntent
 from appliance.node.agent.site_lease import SiteLease
 from appliance.node.agent.snapshots import Snapshots
-from appliance.node.agent.stop_control import StopControl
 from appliance.node.agent.upgrade_watch import UpgradeWatch
 from appliance.node.agent.wakeups import Wakeups
 from appliance.node.api_loader import ApiLoader, make_server
@@ -49,8 +49,7 @@ from appliance.node.audit.log import AuditLog
 from appliance.node.clients import Clients
 from appliance.node.diagnostics import local_server
 from appliance.node.diagnostics.config_validator import ConfigValidator
-from appliance.node.diagnostics.custom_metrics import custom_metrics
-from appliance.node.diagnostics.metrics_role import MetricsRole
+from appliance.node.diagnostics.custom_metrics import MetricsRole, custom_metrics
 from appliance.node.diagnostics.stall_history import StallHistory
 from appliance.node.diagnostics.threads import ThreadWatch
 from appliance.node.features.scheduler import Scheduler
@@ -88,7 +87,7 @@ from appliance.node.runtime.privileges import PrivilegeError
 from appliance.node.runtime.signals import Signals
 from appliance.node.runtime.state_machine import ClusterMachine
 from appliance.node.runtime.systemd import notify
-from appliance.node.shutdown import Shutdown, announce_restart, stop_everything
+from appliance.node.shutdown import Shutdown, StopControl, announce_restart, stop_everything
 from appliance.node.startup import (
     StartError,
     api_token,
@@ -101,7 +100,6 @@ from appliance.node.startup import (
 )
 from appliance.node.subscribers import Subscribers
 from appliance.node.tls.node_certificates import NodeCertificates
-from appliance.node.tls.replica import replica_tls
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.credentials import Credentials
 from appliance.postgres.util.binaries import Binaries
@@ -113,6 +111,7 @@ from raft import (
     PeerKey,
     ReplicaConfig,
     ReplicaError,
+    Tls,
 )
 
 FAILED = 1
@@ -181,6 +180,10 @@ def member_of(config: NodeConfig) -> Member:
         postgres=config.postgres_address,
         tags=config.tags.announced,
     )
+
+
+def replica_tls(section: TlsSection | None) -> Tls | None:
+    return None if section is None else Tls(section.ca, section.cert, section.key, required=section.required)
 
 
 def _replica_config(config: NodeConfig) -> ReplicaConfig:

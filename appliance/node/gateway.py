@@ -217,8 +217,7 @@ class NodeGateway:
 
     def host(self) -> tuple[HostCheck, ...]:
         from appliance.node.diagnostics.access_checks import access_checks
-        from appliance.node.diagnostics.host_checks import host_checks, ports_check, setup_checks
-        from appliance.node.diagnostics.production_checks import production_checks
+        from appliance.node.diagnostics.host_checks import host_checks, ports_check, production_checks, setup_checks
         from appliance.node.diagnostics.recovery_checks import recovery_checks
         from appliance.node.routing.pgbouncer_checks import pgbouncer_checks
 

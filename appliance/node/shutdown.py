@@ -13,16 +13,18 @@ from contextlib import suppress
 from dataclasses import field
 
 from appliance.cluster import synchronous
+from appliance.cluster.adoption.values import AdoptionPhase
 from appliance.cluster.codec import encode_command
 from appliance.cluster.commands import Release
 from appliance.cluster.config import Policy
 from appliance.cluster.records import Operation, Phase
 from appliance.cluster.state import ClusterState
-from appliance.cluster.values import LeaseStatus
+from appliance.cluster.values import LeaseStatus, Position
 from appliance.frozen import frozen, replace
 from appliance.guard.client import GuardClient
 from appliance.guard.connection import GuardError
 from appliance.ha.agent import stop
+from appliance.ha.agent.startup import clean_end
 from appliance.ha.agent.stop import BLOCKED_S, checkpoint_first, is_checkpointed, why_kill
 from appliance.ha.leader.operator_request import OperatorAnswer, OperatorRequest
 from appliance.ha.model.actions import Decision, StopMode, StopPostgres
@@ -31,12 +33,14 @@ from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import keeps_lease_while_down
 from appliance.ha.model.reports import Report
 from appliance.ha.model.requests import Switchover
+from appliance.node.agent.loop import ControlLoop
 from appliance.node.agent.shutdown_intent import no_rule
-from appliance.node.agent.stop_control import StopControl
 from appliance.node.runtime.clock import wall_time
 from appliance.node.runtime.event_log import EventLog
 from appliance.node.runtime.local_state import NotesFile
 from appliance.node.runtime.systemd import notify
+from appliance.postgres.datadir.directory import postmaster_pid
+from appliance.status.snapshot import NodeSnapshot
 from raft import Replica
 
 ASK_LIMIT_S = 3.0
@@ -51,6 +55,67 @@ RELEASE_LIMIT_S = 2.0
 _POLL_S = 0.02
 _EXTEND_S = 120
 _REASON = "the node is shutting down"
+
+
+class StopControl:
+    """The questions and actions that a shutdown needs beside the control loop's iterations.
+
+    Used by the control loop's thread only, apart from `wake`.
+    """
+
+    def __init__(self, loop: ControlLoop) -> None:
+        self._loop = loop
+        self.intent = loop.shutdown
+
+    @property
+    def snapshot(self) -> NodeSnapshot | None:
+        return self._loop.snapshots.latest
+
+    def wake(self) -> None:
+        self._loop.wakeups.wake()
+
+    def keep_lease(self) -> None:
+        self._loop.renewer.keep_lease()
+
+    def note_stop(self, action: StopPostgres) -> None:
+        self._loop.executor.note_stop(action)
+
+    def said_restarting(self) -> bool:
+        """Return whether the Raft leader has acknowledged a report that announced the restart."""
+        answered = self._loop.reporter.answered
+        return answered is not None and answered.restarting
+
+    def clean_end(self) -> Position | None:
+        """Return the end of WAL of a primary that has just shut down cleanly, otherwise None."""
+        state = self._loop.replica.view().state
+        return clean_end(state, self._loop.observe_host(state, self._loop.policies.of(state)))
+
+    def leaves_server(self) -> bool:
+        """Return whether PostgreSQL must outlive the node: it is not adopted yet, or is being returned (R20)."""
+        snapshot = self.snapshot
+        if snapshot is None or snapshot.seen.adoption is None:
+            return False
+        undone = snapshot.state.adoption is not None and snapshot.state.adoption.phase is AdoptionPhase.UNDONE
+        return undone or (not snapshot.seen.adoption.converted and bool(snapshot.seen.directory.stray_pid))
+
+    def postgres_runs(self) -> bool:
+        """Return whether PostgreSQL may be running. Check the data directory too, since the guard may be a new one.
+
+        An unresponsive guard proves nothing, so the result is then True.
+        """
+        self._loop.keeper.look_at_guard()
+        guard = self._loop.keeper.guard_status
+        held = guard is None or guard.postmaster is not None
+        try:
+            return held or postmaster_pid(self._loop.local.data_dir) is not None
+        except OSError:
+            return True
+
+    def end_job(self) -> None:
+        """Kill the running job, which must not outlive a node that is shutting down."""
+        job = self._loop.local.jobs.current
+        if job is not None:
+            job.kill()
 
 
 @frozen

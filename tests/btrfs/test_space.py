@@ -7,7 +7,7 @@ import pytest
 
 from appliance.ha.model.observation import PlaceSeen, StorageSeen
 from appliance.node import probe
-from appliance.node.instance.wal_reserve import WalReserve, append_random
+from appliance.node.instance.reserves import WalReserve, append_random
 from appliance.postgres.datadir.freed_space import freed_by_removal
 from appliance.postgres.datadir.swap import check_place, shares_disk
 from appliance.postgres.jobs import rewind_space

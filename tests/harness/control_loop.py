@@ -13,7 +13,7 @@ from appliance.node.agent.lease_keeper import LeaseKeeper
 from appliance.node.agent.loop import ControlLoop
 from appliance.node.agent.policies import Policies
 from appliance.node.agent.renewer import Renewer
-from appliance.node.agent.report_builder import ReportBuilder
+from appliance.node.agent.report import ReportBuilder
 from appliance.node.agent.reporter import Reporter
 from appliance.node.agent.shutdown_intent import ShutdownIntent
 from appliance.node.agent.snapshots import Snapshots

@@ -8,13 +8,13 @@ from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.config.tls import TlsSection
 from appliance.ha.leader.operator_request import InviteRequest
+from appliance.node.daemon import replica_tls
 from appliance.node.membership import join_client
 from appliance.node.membership.join_client import JoinProblem
 from appliance.node.membership.join_server import JoinServer
 from appliance.node.membership.join_token import decode
 from appliance.node.runtime import rpc
 from appliance.node.runtime.state_machine import ClusterMachine
-from appliance.node.tls.replica import replica_tls
 from raft import Replica
 from tests.harness.certificates import Certificates
 from tests.raft.conftest import Cluster

@@ -27,13 +27,12 @@ from appliance.node.agent.failsafe import Failsafe
 from appliance.node.agent.lease_keeper import LeaseKeeper
 from appliance.node.agent.pace import Pace
 from appliance.node.agent.policies import Policies
-from appliance.node.agent.publish import Round
 from appliance.node.agent.removal import is_removed
 from appliance.node.agent.renewer import Renewer
-from appliance.node.agent.report_builder import ReportBuilder
+from appliance.node.agent.report import ReportBuilder
 from appliance.node.agent.reporter import Reporter
 from appliance.node.agent.shutdown_intent import ShutdownIntent
-from appliance.node.agent.snapshots import Snapshots
+from appliance.node.agent.snapshots import Round, Snapshots
 from appliance.node.agent.wakeups import Wakeups
 from appliance.node.instance import watchdog
 from appliance.node.instance.manager import LocalPostgres

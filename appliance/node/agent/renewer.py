@@ -6,7 +6,7 @@ from contextlib import AbstractContextManager
 from appliance.cluster.config import Policy
 from appliance.frozen import replace
 from appliance.node.agent.lease_keeper import LeaseKeeper
-from appliance.node.agent.report_builder import ReportBuilder
+from appliance.node.agent.report import ReportBuilder
 from appliance.node.agent.reporter import Reporter
 from appliance.node.agent.snapshots import Snapshots
 from appliance.node.runtime.clock import boottime_s

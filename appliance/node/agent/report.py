@@ -1,5 +1,6 @@
 """Build this node's report for the Raft leader and the API from one observation. No I/O."""
 
+from collections.abc import Callable
 from datetime import UTC, datetime
 
 from appliance import __version__
@@ -16,15 +17,20 @@ from appliance.ha.agent.startup import copying, progress
 from appliance.ha.agent.upgrade import reported_upgrade
 from appliance.ha.agent.upstream import source
 from appliance.ha.agent.votes import cast_vote, not_promotable, replay_pending
+from appliance.ha.model.actions import Decision
 from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.disk.storage import hoards
 from appliance.ha.model.observation import Observation
-from appliance.ha.model.predicates import awaits_recovery, needs_rebuild, strange
+from appliance.ha.model.predicates import awaits_recovery, behind, needs_rebuild, strange
 from appliance.ha.model.reports import CertificateSeen, Report, Vitals
 from appliance.ha.slots.physical import reported, slots_problem
+from appliance.node.agent.shutdown_intent import ShutdownIntent
 from appliance.node.instance.convert import served_member, started_at
+from appliance.node.runtime.defect_log import DefectLog
+from appliance.postgres.client.status_query import ServerStatus
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.status.snapshot import WalSenderSeen
+from raft import View
 
 REFUSED_S = 30.0
 """Backoff after `pre_promote` refuses. Without it, a script that always refuses would run ten times a second."""
@@ -167,3 +173,44 @@ def replay_timestamp(answer: Answer | None) -> str | None:
     if answer is None or answer.replay_timestamp is None:
         return None
     return str(datetime.fromtimestamp(answer.replay_timestamp, UTC))
+
+
+class ReportBuilder:
+    """Used by the control loop only."""
+
+    def __init__(
+        self,
+        shutdown: ShutdownIntent,
+        defects: DefectLog,
+        certificate: Callable[[], CertificateSeen | None] = lambda: None,
+        amend: Callable[[Report], Report] = lambda report: report,
+    ) -> None:
+        """`amend` adds the fields that no decision of this node depends on."""
+        self._shutdown = shutdown
+        self._defects = defects
+        self._certificate = certificate
+        self._amend = amend
+        self.latest: Report | None = None
+
+    def build(
+        self,
+        view: View[ClusterState],
+        seen: Observation,
+        policy: Policy,
+        decision: Decision,
+        answer: ServerStatus | None,
+    ) -> Report:
+        report = make_report(view.state, seen, policy, answer, decision.because, self._certificate())
+        # A new process that has not replayed its log yet requests no lease, but still counts as restarting.
+        is_replaying = behind(view.state, seen) is not None
+        report = replace(
+            report,
+            renew_epoch=None if decision.halted else report.renew_epoch,
+            ending=self._shutdown.ending,
+            prepares_end=self._shutdown.prepares_end,
+            restarting=self._shutdown.restarting or is_replaying,
+            vitals=vitals(view.index, view.state, answer),
+            alerts=(*report.alerts, *self._defects.alerts),
+        )
+        self.latest = self._amend(report)
+        return self.latest

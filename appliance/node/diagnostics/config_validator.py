@@ -8,13 +8,16 @@ from pathlib import Path
 
 from appliance.cluster.config import Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
+from appliance.cluster.standby.values import Source
 from appliance.config.model import NodeConfig
 from appliance.config.pg_parameters import basebackup_problems, citus_problems
 from appliance.node.runtime.rpc import Examine, Examined
-from appliance.node.source.examine import source_problems
+from appliance.node.source import hosts
+from appliance.node.source.login import login_of, refresh_passwords
 from appliance.postgres.config.check_settings import needing_restart, objections
 from appliance.postgres.config.settings import DEFAULTS, Settings, same_value
 from appliance.postgres.config.ssl import INSTEAD, Certificate, ignored_parameters, relative_files
+from appliance.postgres.datadir.directory import inspect
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 
@@ -39,7 +42,7 @@ class ConfigValidator:
             found |= dict.fromkeys(basebackup_problems(self._binaries(), policy.basebackup))
             found |= dict.fromkeys(self._ignored(policy, before))
             if policy.source is not None and policy.source != before.source:
-                found |= dict.fromkeys(source_problems(self._config, self._binaries(), policy.source))
+                found |= dict.fromkeys(_source_problems(self._config, self._binaries(), policy.source))
             return Examined(self._binaries().version, tuple(found), restart=self._restart(policy, before))
         except ConfigError as error:
             return Examined(self._binaries().version, error.problems)
@@ -112,3 +115,15 @@ def _changed(before: Mapping[str, str], after: Mapping[str, str]) -> set[str]:
     differing = {name for name in old.keys() & new.keys() if old[name] != new[name]}
     respelled = {name for name in differing & DEFAULTS.keys() if same_value(name, old[name], new[name])}
     return (old.keys() ^ new.keys()) | (differing - respelled)
+
+
+def _source_problems(config: NodeConfig, binaries: Binaries, source: Source) -> Iterator[str]:
+    """Require one host with this cluster's system identifier and major version. An archive cannot be checked."""
+    control = inspect(config.postgresql.data_dir, binaries).control
+    try:
+        refresh_passwords(config)
+        if source.addresses:
+            system = control.system_identifier if control is not None else ""
+            hosts.choose(login_of(config, binaries.major), source.addresses, system)
+    except PostgresError as error:
+        yield f"standby_cluster: {error}"

@@ -1,5 +1,6 @@
 """Derive PostgreSQL's settings from node.yml, the cluster state and the last observation. Nothing is written here."""
 
+import zlib
 from collections.abc import Mapping
 
 from appliance.cluster import spelling, synchronous
@@ -7,6 +8,7 @@ from appliance.cluster.archive_replay.sources import replayed_timeline
 from appliance.cluster.config import Policy
 from appliance.cluster.config_parsers import duration_s
 from appliance.cluster.names import slot_name
+from appliance.cluster.records import Change, HistoryEntry
 from appliance.cluster.standby.values import SOURCE, StandbyStage
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import SyncSet
@@ -23,7 +25,6 @@ from appliance.node.instance.archive_settings import archive_parameters, replay_
 from appliance.node.instance.citus_access import Access
 from appliance.node.instance.connections import Connections
 from appliance.node.instance.installation import Installation
-from appliance.node.instance.pooler_settings import last_loss, read_defaults
 from appliance.postgres.client import local_confirmer
 from appliance.postgres.config.check_values import check_values
 from appliance.postgres.config.settings import (
@@ -36,6 +37,9 @@ from appliance.postgres.config.settings import (
 from appliance.postgres.config.ssl import Certificate
 from appliance.postgres.datadir.logical_slots import logical_slots
 from appliance.postgres.wal import archive
+
+_FORGOTTEN = "10min"
+"""As long as an offline standby holds back vacuum; see XminWatch."""
 
 
 @frozen
@@ -215,3 +219,33 @@ class DesiredSettings:
             return None
         client_ca = self._config.postgresql.client_ca
         return Certificate.found(tls.ca, served.cert, served.key, required=tls.required, client_ca=client_ca)
+
+
+def read_defaults(state: ClusterState, member: str, *, in_recovery: bool) -> dict[str, str]:
+    """Keep vacuum from cancelling the queries of a router's read port. Configured values override these."""
+    has_routers = any(not token.revoked for token in state.router_tokens)
+    if not in_recovery or not has_routers or state.standby is not None or not _passes_on_reads(state, member):
+        return {}
+    return {"hot_standby_feedback": "on", "idle_in_transaction_session_timeout": _FORGOTTEN}
+
+
+def _passes_on_reads(state: ClusterState, name: str) -> bool:
+    """Return whether the member serves reads, or is the upstream of one that does."""
+    own = (each for each in state.members.values() if name in {each.name, each.tags.get("replicatefrom")})
+    return any(each.serves_reads for each in own)
+
+
+def last_loss(state: ClusterState) -> str:
+    """Name the last change of primary that may have undone commits; empty if there is none. See losses.c."""
+    losses = [(entry.epoch, entry.at) for entry in state.history if _may_have_lost(entry)]
+    if not losses and not state.recovery.number:
+        return ""
+    name = repr((losses[-1:], state.recovery.number))  # the history can lack the commits before a quorum recovery
+    return f"{zlib.crc32(name.encode()) | 1:x}"
+
+
+def _may_have_lost(entry: HistoryEntry) -> bool:
+    if entry.change is not Change.FAILOVER:
+        return entry.lost is not None
+    is_promotion_of_site = not entry.previous
+    return entry.lost is not None or is_promotion_of_site or entry.facts is None or not entry.facts.synchronous

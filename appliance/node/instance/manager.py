@@ -7,15 +7,14 @@ from appliance.config.model import NodeConfig
 from appliance.guard.client import GuardClient
 from appliance.node.instance.builder import DirectoryBuilder
 from appliance.node.instance.citus_access import Access
-from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.connections import Connections
 from appliance.node.instance.desired_settings import DesiredSettings
 from appliance.node.instance.installation import Installation
 from appliance.node.instance.jobs import Jobs
 from appliance.node.instance.passwords import Passwords
+from appliance.node.instance.preloaded_module import CommitWaitModule, SessionModule
 from appliance.node.instance.reserves import Reserves
 from appliance.node.instance.server import Server
-from appliance.node.instance.session_module import SessionModule
 from appliance.node.instance.settings_files import SettingsFiles
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.check_settings import remove_leftovers

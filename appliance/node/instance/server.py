@@ -15,14 +15,13 @@ from appliance.config.model import NodeConfig
 from appliance.frozen import replace
 from appliance.guard.client import Deadline, GuardClient
 from appliance.guard.linux import look_at
-from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.desired_settings import DesiredSettings
 from appliance.node.instance.installation import Installation
 from appliance.node.instance.module_blame import ModuleBlame
-from appliance.node.instance.session_module import SessionModule
+from appliance.node.instance.preloaded_module import CommitWaitModule, SessionModule
+from appliance.node.instance.reserves import WalReserve
 from appliance.node.instance.sessions import end_clients
 from appliance.node.instance.settings_files import SettingsFiles
-from appliance.node.instance.wal_reserve import WalReserve
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.monitor import Monitor
 from appliance.postgres.config.include import include_last

@@ -6,11 +6,11 @@ from pathlib import Path
 from appliance.cluster.standby.values import Source
 from appliance.cluster.values import Position
 from appliance.frozen import frozen, replace
-from appliance.node.source import archive, hosts
+from appliance.node.source import hosts
 from appliance.node.source.hosts import Server
 from appliance.node.source.login import Login
 from appliance.postgres.util.errors import PostgresError
-from appliance.postgres.wal.archive_reader import Archive
+from appliance.postgres.wal.archive_reader import Archive, run_command
 from appliance.postgres.wal.segment_check import expect_cluster
 from appliance.postgres.wal.segments import segment_name
 from appliance.postgres.wal.timeline_history import TimelineSwitch, read_history, without_empty
@@ -87,7 +87,7 @@ def survey(asked: Question) -> Survey:
 def after_archiving(asked: Question, archive_command: str, end: Position) -> Survey:
     """Archive the last primary's last segment first. A failure is reported, but does not keep it from following."""
     try:
-        archive.archive_last_segment(archive_command, asked.data_dir, end, asked.segment_bytes)
+        _archive_last_segment(archive_command, asked.data_dir, end, asked.segment_bytes)
     except (PostgresError, OSError) as error:
         return replace(survey(asked), unarchived=str(error))
     return survey(asked)
@@ -219,3 +219,17 @@ def _lacks_next(asked: Question, own: Position, server: Server) -> bool:
     if span is None or span[2] is None or own.lsn >= span[2]:
         return False
     return hosts.read_wal(asked.login, server.address, own.timeline, own.lsn, 1) is None
+
+
+def _archive_last_segment(archive_command: str, data_dir: Path, end: Position, segment_bytes: int) -> None:
+    """Archive the segment with the shutdown checkpoint, which PostgreSQL leaves out. Raises PostgresError.
+
+    Without it, a cluster that is promoted from the archive would fork before the end of this one's WAL.
+    """
+    name = segment_name(end.timeline, end.lsn + 1, segment_bytes)
+    done = data_dir / "pg_wal" / "archive_status" / f"{name}.done"
+    if done.exists() or not (data_dir / "pg_wal" / name).exists():
+        return
+    if failed := run_command(archive_command, data_dir, name, f"pg_wal/{name}")[0]:
+        raise PostgresError(f"archive_command failed for the last WAL segment {name}: {failed}")
+    done.touch(mode=0o600)

@@ -13,7 +13,7 @@ from appliance.features.commit_wait import build as building
 from appliance.ha.model.commit_wait import CommitWait
 from appliance.ha.model.observation import FailedStart, Pending
 from appliance.node.health.checker import interrupts_wait
-from appliance.node.instance.commit_wait import CommitWaitModule
+from appliance.node.instance.preloaded_module import CommitWaitModule
 from appliance.node.instance.watches.activity import ActivityWatch
 from appliance.postgres.config import modules
 from appliance.postgres.config.settings import NOBODY

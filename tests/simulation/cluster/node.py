@@ -20,8 +20,8 @@ from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.linked.links import UNLINKED
 from appliance.ha.model.observation import JobSeen
 from appliance.ha.model.reports import ClockReading
-from appliance.node.agent import executor, failsafe, loop, publish, renewer, report_builder, reporter
-from appliance.node.agent import slot_actions as slots
+from appliance.node.agent import action_handlers, executor, failsafe, loop, renewer, reporter, snapshots
+from appliance.node.agent import report as own_report
 from appliance.node.agent.snapshots import Snapshots
 from appliance.node.instance import desired_settings, observer, probe_client, settings_files
 from appliance.node.instance.pending_actions import PendingActions
@@ -75,7 +75,17 @@ def lent(clock):
         stack.enter_context(raised())
         stack.enter_context(reader.lent(clock))
         stack.enter_context(patch.object(observer, "boottime_s", clock))
-        for module in (coordinator, defect_log, executor, failsafe, loop, probe_client, renewer, reporter, slots):
+        for module in (
+            action_handlers,
+            coordinator,
+            defect_log,
+            executor,
+            failsafe,
+            loop,
+            probe_client,
+            renewer,
+            reporter,
+        ):
             stack.enter_context(patch.object(module, "boottime_s", clock))
         stack.enter_context(patch.object(coordinator, "wall_s", clock))
         stack.enter_context(patch.object(reporter, "clock_reading", lambda: ClockReading(clock(), clock(), "boot")))
@@ -85,8 +95,8 @@ def lent(clock):
         for module in (executor, failsafe, reporter):
             for name in ("encode", "decode"):
                 stack.enter_context(patch.object(module, name, lambda message: message))
-        make_report = _in_own_format(clock, report_builder.make_report)
-        stack.enter_context(patch.object(report_builder, "make_report", make_report))
+        make_report = _in_own_format(clock, own_report.make_report)
+        stack.enter_context(patch.object(own_report, "make_report", make_report))
         stack.enter_context(patch.object(busy_disk, "put_off", _watched_put_off(clock, busy_disk.put_off)))
         stack.enter_context(
             patch.object(failover, "for_want_of_room", _watched_choice(clock, failover.for_want_of_room))
@@ -471,7 +481,7 @@ class LazySnapshots(Snapshots):
         members = {member.name: ReplicaSeen(member.role, member.address) for member in status.members.all}
         peers = {peer.name: peer.connected for peer in status.peers}
         raft = RaftSeen("", view.leader, view.term, view.index, members=members, peers=peers)
-        reports = publish._reports(self.heard(view.state, done.taken_s), name, done.report)
+        reports = snapshots._reports(self.heard(view.state, done.taken_s), name, done.report)
         parts = (view.state, done.policy, done.seen, done.report, reports, raft)
         return CurrentStatus.at(NodeSnapshot(name, "", "", done.taken_s, 0.0, *parts, "", ""), now_s)
 

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from appliance.frozen import replace
 from appliance.node import shutdown
-from appliance.node.agent import pace, stop_control
+from appliance.node.agent import pace
 from appliance.node.instance.watches import activity, lag
 from tests.simulation.cluster import node as core
 from tests.simulation.features import node as features
@@ -32,7 +32,7 @@ def lent(world):
     with (
         patch.multiple(core, Server=Server, Job=Job),
         # Long work would cost twenty iterations a second on every node.
-        patch.object(stop_control, "postmaster_pid", lambda _: None),
+        patch.object(shutdown, "postmaster_pid", lambda _: None),
         patch.multiple(pace, BUSY_LOOK_S=0.5, PROMOTION_LOOK_S=0.5, JOB_LOOK_S=0.5),
         patch.object(features, "SERVICES_S", 2.0),
         patch.object(lag, "replay_blocker", lambda _: ""),
@@ -137,7 +137,7 @@ class Node(features.Node):
 
         replica, notes = Waiting(world, self.replica), core.NotesOnDisk(self.host, self._mortal)
         replica.transfer, self._guard.quit = self.replica.transfer, lambda: None
-        control, events = stop_control.StopControl(self.loop), SimpleNamespace(emit=self._emit)
+        control, events = shutdown.StopControl(self.loop), SimpleNamespace(emit=self._emit)
         parts = (self.host.name, control, replica, self._guard, notes, events, ask, go_on)
         go_on()
         shutdown.stop_everything(shutdown.Shutdown(*parts, pooler_paused=lambda: False, hurried=lambda: False))

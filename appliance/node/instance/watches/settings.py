@@ -9,8 +9,8 @@ from appliance.ha.agent.sync_apply import to_load
 from appliance.ha.agent.upstream import source
 from appliance.ha.model.disk.storage import may_hang
 from appliance.ha.model.observation import Alert, Observation, Pending
+from appliance.node.instance.desired_settings import last_loss
 from appliance.node.instance.manager import LocalPostgres
-from appliance.node.instance.pooler_settings import last_loss
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.util.errors import SettingsError
 

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 
 from appliance.features.commit_wait import build
-from appliance.node.instance.session_module import SessionModule
+from appliance.node.instance.preloaded_module import SessionModule
 from appliance.postgres.config import modules
 from tests.compatibility.releases import RELEASES, NoHistoryError, source_archive
 from tests.harness import commit_wait as built

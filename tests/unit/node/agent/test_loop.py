@@ -21,11 +21,11 @@ from appliance.node.agent import renewer as renewer_module
 from appliance.node.agent import reporter as reporter_module
 from appliance.node.agent.failsafe import Vouched
 from appliance.node.agent.pace import BUSY_LOOK_S, SOON_LOOK_S, SOON_S
-from appliance.node.agent.stop_control import StopControl
 from appliance.node.agent.wakeups import Wakeups
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.runtime.local_state import NotesFile
 from appliance.node.runtime.rpc import ReportAnswer
+from appliance.node.shutdown import StopControl
 from appliance.postgres.util.waits import run_blocking, while_waiting
 from appliance.status.current import CurrentStatus
 from tests.harness.control_loop import control_loop

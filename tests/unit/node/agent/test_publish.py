@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from appliance.cluster.state import ClusterState
 from appliance.ha.model.adoption import AdoptionSeen
-from appliance.node.agent.publish import waiting_for
+from appliance.node.agent.snapshots import waiting_for
 from tests.unit.ha.building import heard, report
 
 

@@ -1,7 +1,7 @@
 """The last quarter of an hour."""
 
 from appliance.ha.model.reports import Vitals
-from appliance.node.agent.samples import Sampler
+from appliance.node.agent.snapshots import Sampler
 from appliance.status.snapshot import SAMPLES_KEPT, Sample
 from tests.unit.api.building import LSN, published, raft, report
 

@@ -3,7 +3,7 @@
 from datetime import timedelta
 
 from appliance.config.model import NodeConfig
-from appliance.node.diagnostics.production_checks import production_checks
+from appliance.node.diagnostics.host_checks import production_checks
 from appliance.node.tls import certificates
 
 

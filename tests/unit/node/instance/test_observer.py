@@ -19,12 +19,11 @@ from appliance.ha.model.observation import Notes
 from appliance.ha.model.predicates import strange
 from appliance.node.instance import observer as module
 from appliance.node.instance import reader
-from appliance.node.instance.commit_wait import CommitWaitModule
 from appliance.node.instance.configuration import Configuration
 from appliance.node.instance.convert import directory_seen, identified, instance_seen, upstream_address
 from appliance.node.instance.desired_settings import Conditions
 from appliance.node.instance.pending_actions import PendingActions
-from appliance.node.instance.session_module import SessionModule
+from appliance.node.instance.preloaded_module import CommitWaitModule, SessionModule
 from appliance.node.instance.watches import replay
 from appliance.postgres.client.status_query import StatusCache, read_answer
 from appliance.postgres.config.pending_restart import FixedParameter

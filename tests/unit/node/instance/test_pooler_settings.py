@@ -5,7 +5,7 @@ import pytest
 from appliance.cluster.records import Change, ElectionFacts, HistoryEntry, Lost, RouterToken
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Member, NodeRole, Position, Recovery
-from appliance.node.instance.pooler_settings import last_loss, read_defaults
+from appliance.node.instance.desired_settings import last_loss, read_defaults
 
 LOST = Lost(Position(1, 1), "", 1, "", "operator", "1", "")
 
