@@ -41,8 +41,7 @@ from appliance.status.feature_views import (
     ZoneView,
 )
 from appliance.status.features import FeatureCalls
-from appliance.status.findings import Verdict, findings
-from appliance.status.server_certificates import server_certificate_notices
+from appliance.status.findings import Verdict, findings, server_certificate_notices
 from appliance.status.snapshot import Finding, NodeSnapshot, ReplicaSeen
 from appliance.status.verdicts import ApplicationVerdict, Verdicts, judge
 

@@ -3,7 +3,7 @@
 A pure function of the status snapshot. The most severe finding determines the health status.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Literal
 
@@ -16,22 +16,21 @@ from appliance.cluster.values import Member, NodeRole
 from appliance.frozen import replace
 from appliance.ha.admission.restart import usable_hint
 from appliance.ha.election import clock_drift
+from appliance.ha.election.fitness import faults
 from appliance.ha.model.activity import Work, progresses
 from appliance.ha.model.disk import slow_disk, storage
+from appliance.ha.model.lag import KEEPS_UP_S, LAG_LIMIT_S, PAUSED, describe_replay, replays_slowly
 from appliance.ha.model.load import CONNECTION_CODES, UNCHECKED_CODE, Load
-from appliance.ha.model.reports import Report
+from appliance.ha.model.observation import Lag
+from appliance.ha.model.reports import NOT_ARCHIVED_BYTES, Report, ServerCertificateSeen
 from appliance.status import commits, durability
 from appliance.status.current import CurrentStatus
 from appliance.status.features import FeatureCalls
 from appliance.status.following import following_findings
-from appliance.status.health import health_findings
-from appliance.status.lag import archive_lag, receive_lag, replay_lag
 from appliance.status.protections import protection_findings
-from appliance.status.server_certificates import server_certificate_findings
 from appliance.status.snapshot import SEVERITIES, Finding
-from appliance.words import span
+from appliance.words import size, span
 
-"""Part of the refusal that a Raft peer sends to a node that is not a member (raft/net/handshake.py)."""
 _LET_IT_FINISH = "wait for it to finish; killing or restarting PostgreSQL would only take longer"
 _BACK = "the other nodes do not recognize {0} as a member; to add it again, run `appliance members add {0}` on a member"
 
@@ -39,6 +38,11 @@ _APPLICATION_ALERTS = frozenset({UNCHECKED_CODE, "subscription.restored"})
 
 
 Verdict = Literal["healthy", "degraded", "critical", "stale"]
+ARCHIVE_LAG_S = 60.0
+_ARCHIVE_SHARE = 0.1
+_QUERY_DELAY_S = 60.0
+"""Twice the default max_standby_streaming_delay. A longer wait for a query also delays a failover noticeably."""
+_TLS_HOW_TO = "docs/how-to/tls-and-passwords.md"
 
 
 def verdict(found: tuple[Finding, ...]) -> Verdict:
@@ -264,6 +268,24 @@ def _alerts(present: CurrentStatus) -> Iterator[Finding]:
             yield _with_holders(finding, seen.report.load) if alert.code in CONNECTION_CODES else finding
 
 
+def health_findings(present: CurrentStatus) -> Iterator[Finding]:
+    """Report the results of the members' health checks that do not travel as alerts."""
+    for name, seen in sorted(present.heard().items()):
+        severity: Literal["critical", "degraded"] = "critical" if name == present.state.primary else "degraded"
+        for fault in faults(seen):
+            if all(alert.code != fault.code for alert in seen.report.alerts):
+                shown = severity if fault.critical else "degraded"
+                yield Finding(fault.code, shown, name, f"{name}: {fault.message}", fault.hint)
+        found = seen.report.storage
+        if found is None or found.other is None or storage.level(found, present.policy) == storage.NO_ROOM:
+            continue
+        place, hint = found.other, f"free space or inodes there on {name}, enlarge the disk, or raise the quota"
+        if place.exhausted:
+            yield Finding("storage.full", severity, name, f"{name}: cannot write in {place.path}: {place.error}", hint)
+        elif storage.is_filling(place):
+            yield Finding("storage.filling", "degraded", name, f"{name}: {storage.free_room(place.path, place)}", hint)
+
+
 def _with_holders(finding: Finding, load: Load | None) -> Finding:
     if load is None or not load.holders:
         return replace(finding, application=True)
@@ -438,6 +460,67 @@ def _failover_readiness(present: CurrentStatus, name: str, report: Report) -> It
         yield from replay_lag(present, name, report)
 
 
+def receive_lag(present: CurrentStatus, name: str, report: Report) -> Finding | None:
+    limit, flushed_lsn = present.policy.maximum_lag_on_failover_bytes, present.flushed_lsn(report)
+    behind = present.primary_lsn - flushed_lsn if flushed_lsn else 0  # a starting server has no known position
+    lag_s = report.lag.receive_s if report.lag is not None else None
+    hint = f"check the network and the disk of {name}; a switchover to it is refused if it cannot catch up in time"
+    if report.restoring:  # an idle primary archives its last segment late
+        if behind <= limit + NOT_ARCHIVED_BYTES or (lag_s is not None and lag_s <= ARCHIVE_LAG_S):
+            return None
+        message = f"{name} is restoring from the archive and is {behind} bytes behind the primary"
+        hint = f"check `appliance logs --postgres` for the primary's archive_command, and the restore_command of {name}"
+    elif behind > limit and (lag_s is None or lag_s > KEEPS_UP_S):
+        age = "" if lag_s is None else f" ({span(lag_s)})"
+        message = f"replication lag of {name} is {behind} bytes{age}, above maximum_lag_on_failover ({limit})"
+    elif lag_s is not None and lag_s > LAG_LIMIT_S:
+        message = f"{name} has not received WAL that was written {span(lag_s)} ago"
+    else:
+        return None
+    return Finding("member.lagging", "degraded", name, message, hint)
+
+
+def replay_lag(present: CurrentStatus, name: str, report: Report) -> Iterator[Finding]:
+    lag = report.lag
+    hint = "check the standby for long-running queries, paused replay (pg_wal_replay_resume) or a slow disk"
+    if lag is None:
+        late = replays_slowly(report) and not present.state.members[name].tags.get("apply_delay")
+        message = (
+            f"{name} has {report.replay_backlog_bytes >> 20} MiB of WAL to replay, which would delay its promotion"
+        )
+    else:
+        late = not lag.delaying and lag.replay.waited_s > lag.delay_s + LAG_LIMIT_S
+        message = f"{name} {describe_replay(report)}; its data are {span(lag.replay_s or lag.replay.waited_s)} old"
+    if late:
+        yield Finding("member.replay_lag", "degraded", name, message, hint, application=_waits_for_query(lag))
+
+
+def _waits_for_query(lag: Lag | None) -> bool:
+    """Return whether replay gives a query on the standby the time that PostgreSQL normally allows it."""
+    if lag is None or lag.blocker in {"", PAUSED}:
+        return False
+    return lag.replay.waited_s <= lag.delay_s + _QUERY_DELAY_S
+
+
+def archive_lag(present: CurrentStatus) -> Iterator[Finding]:
+    """Report an archiver that works, but more slowly than WAL is written."""
+    seen = present.heard().get(present.state.primary or "")
+    if seen is None or (backlog := seen.report.unarchived) is None or seen.report.archived is None:
+        return
+    report, left_bytes = seen.report, seen.report.lsn - seen.report.archived.lsn
+    large = any(
+        p.total_bytes and left_bytes > _ARCHIVE_SHARE * p.total_bytes for _, p in storage.places(report.storage)[-1:]
+    )
+    failing = any(alert.code == "archive.failing" for alert in report.alerts)
+    if backlog.waited_s > (LAG_LIMIT_S if large else ARCHIVE_LAG_S) and not failing:
+        message = (
+            f"{report.node}: the WAL archive is {span(backlog.waited_s)} ({size(left_bytes)}) behind,"
+            f" and receives {size(backlog.bytes_per_s)}/s"
+        )
+        hint = "speed up the archive or write less; this WAL stays on the members' disks, and cannot be restored yet"
+        yield Finding("archive.lagging", "degraded", report.node, message, hint)
+
+
 def _raft(present: CurrentStatus) -> Iterator[Finding]:
     raft = present.published.raft
     for name, why in sorted(raft.refusals.items()):
@@ -509,6 +592,36 @@ def _certificates(present: CurrentStatus) -> Iterator[Finding]:
         else:
             message = f"the other members reject the certificate of {name}: {found.problem}"
             yield Finding("certificate.unusable", "critical", name, message, hint)
+
+
+def server_certificate_findings(present: CurrentStatus) -> Iterator[Finding]:
+    """Check the certificates that clients see in place of the nodes' own."""
+    reported = _reported(present)
+    serving = [name for name, seen in reported.items() if seen and seen.expires_at and _has_postgres(present, name)]
+    for name, seen in reported.items():
+        if seen is not None and seen.problem:
+            hint = "install a valid certificate and key; the node loads them within seconds"
+            yield Finding("certificate.server", "degraded", name, f"{name}: {seen.problem}", hint)
+        elif seen is None and serving and _has_postgres(present, name):
+            message = f"{name} has no tls.server_ca, so it cannot verify the certificate of {', '.join(serving)}"
+            hint = "set tls.server_ca as on the other members, and restart its node process"
+            yield Finding("certificate.server", "degraded", name, message, hint)
+
+
+def server_certificate_notices(present: CurrentStatus) -> Iterator[Finding]:
+    for name, seen in _reported(present).items():
+        if seen is not None and seen.notice:
+            message = f"the server certificate of {name}: {seen.notice}"
+            yield Finding("certificate.server_pending", "advice", name, message, f"see {_TLS_HOW_TO}")
+
+
+def _reported(present: CurrentStatus) -> Mapping[str, ServerCertificateSeen | None]:
+    reports = {name: present.report(name) for name in sorted(present.state.members)}
+    return {name: seen.report.server_certificate for name, seen in reports.items() if seen is not None}
+
+
+def _has_postgres(present: CurrentStatus, name: str) -> bool:
+    return present.state.members[name].role is not NodeRole.WITNESS
 
 
 def _watchdogs(present: CurrentStatus) -> Iterator[Finding]:

@@ -5,14 +5,20 @@ from collections.abc import Mapping
 from appliance.cluster.commands import Command, StartUnheld
 from appliance.cluster.operations import replaced_by_failover
 from appliance.cluster.records import OperationKind
+from appliance.cluster.standby.commands import NameStandbyLeader
 from appliance.cluster.state import ClusterState
 from appliance.cluster.zones.members import members_in
 from appliance.frozen import replace
-from appliance.ha.admission import standby_leader
 from appliance.ha.admission.protections import starts_alone, unlogged_tables
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.election.candidates import acceptance_checks, stopped_check, switchover_winner
-from appliance.ha.election.eligibility import confirmed_check, failover_checks, switchover_checks
+from appliance.ha.election.eligibility import (
+    candidate_checks,
+    confirmed_check,
+    failover_checks,
+    leader_candidates,
+    switchover_checks,
+)
 from appliance.ha.model import conflicts, requests
 from appliance.ha.model.backup.archive_search import archive_checks, skip_check
 from appliance.ha.model.checks import Check, refusal
@@ -20,14 +26,14 @@ from appliance.ha.model.conflicts import Conflicts
 from appliance.ha.model.disk.storage import has_lossless_successor
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.model.situation import Situation
-from appliance.ha.model.stopping.write_stop import estimate_of, stop_check, with_enforcement
+from appliance.ha.model.write_stop import estimate_of, stop_check, with_enforcement
 
 _Known = RequestContext | Situation
 
 
 def check_switchover(request: requests.Switchover, context: RequestContext) -> tuple[Check, ...]:
     if context.state.standby_leader is not None:
-        return standby_leader.checks(request, context)
+        return _standby_leader_checks(request, context)
     checks = requested_checks(request, context)
     if request.due_unix_s is None and refusal(checks) is None:
         checks += (write_stop_check(request, context, checks, final=False),)
@@ -98,7 +104,7 @@ def _expected_target(context: RequestContext, checks: tuple[Check, ...]) -> tupl
 
 def switchover_command(request: requests.Switchover, context: RequestContext) -> Command:
     if context.state.standby_leader is not None:
-        return standby_leader.command(request, context)
+        return _standby_leader_command(request, context)
     target = target_of(request, context)
     start = replace(context.start(OperationKind.SWITCHOVER, target), due_unix_s=request.due_unix_s)
     return StartUnheld(start) if request.no_hold and context.policy.citus is not None else start
@@ -107,7 +113,7 @@ def switchover_command(request: requests.Switchover, context: RequestContext) ->
 def check_failover(request: requests.Failover, context: RequestContext) -> tuple[Check, ...]:
     state, loss = context.state, request.allow_data_loss
     if state.standby_leader is not None:
-        return standby_leader.checks(request, context)
+        return _standby_leader_checks(request, context)
     checks = failover_checks(state, context.reports, context.policy, request.to, request.source, allow_data_loss=loss)
     return (*checks, *_data_loss_checks(request, context))
 
@@ -138,10 +144,37 @@ def replayer(request: requests.Failover, state: ClusterState, reports: Mapping[s
 
 def failover_command(request: requests.Failover, context: RequestContext) -> Command:
     if context.state.standby_leader is not None:
-        return standby_leader.command(request, context)
+        return _standby_leader_command(request, context)
     accepted = None if context.prospect is None else request.accepts or context.prospect.accepts
     start = context.start(OperationKind.FAILOVER, request.to)
     return replace(start, allow_data_loss=request.allow_data_loss, accepted=accepted)
+
+
+def _standby_leader_checks(
+    request: requests.Switchover | requests.Failover, context: RequestContext
+) -> tuple[Check, ...]:
+    """In a standby cluster, a switchover or failover only names another standby leader (R24)."""
+    state, target = context.state, _next_standby_leader(request, context)
+    leads = f"{state.standby_leader} is the standby leader"
+    if isinstance(request, requests.Switchover) and request.due_unix_s is not None:
+        return (Check("cluster.standby", "", False, "a standby cluster has no scheduled switchover; omit the time"),)
+    if isinstance(request, requests.Failover) and request.allow_data_loss:
+        return (Check("cluster.standby", "", False, "to make a standby cluster writable, run `promote-cluster`"),)
+    expected = Check("cluster.primary_name", "", request.source in {"", state.standby_leader}, leads)
+    return (expected, *(candidate_checks(state, context.reports, context.policy, target) if target else ()))
+
+
+def _standby_leader_command(
+    request: requests.Switchover | requests.Failover, context: RequestContext
+) -> NameStandbyLeader:
+    target, kind = _next_standby_leader(request, context), OperationKind(request.kind)
+    return NameStandbyLeader(context.state.epoch, target, context.order, context.id, kind)
+
+
+def _next_standby_leader(request: requests.Switchover | requests.Failover, context: RequestContext) -> str:
+    state, zone = context.state, request.zone if isinstance(request, requests.Switchover) else ""
+    able = (name for name in leader_candidates(state, context.reports) if name != state.standby_leader)
+    return request.to or next((name for name in able if not zone or name in members_in(state, zone)), "")
 
 
 def conflicts_of(request: requests.Switchover | requests.Failover, context: RequestContext) -> Conflicts:

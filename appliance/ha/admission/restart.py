@@ -27,7 +27,7 @@ from appliance.ha.model.disk.free_space import least_stored_bytes, spare_after_c
 from appliance.ha.model.disk.storage import has_lossless_successor
 from appliance.ha.model.observation import Pending
 from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config, loading_config
-from appliance.ha.model.stopping.write_stop import estimate_of, stop_check, with_enforcement
+from appliance.ha.model.write_stop import estimate_of, stop_check, with_enforcement
 from appliance.words import size
 
 _NOT_LESS_THAN_PRIMARY = frozenset(

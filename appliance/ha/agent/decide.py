@@ -14,7 +14,7 @@ from appliance.cluster.defects import Defect
 from appliance.cluster.records import OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus, NodeRole
-from appliance.frozen import replace
+from appliance.frozen import frozen, replace
 from appliance.ha.agent import (
     adoption,
     busy_disk,
@@ -28,7 +28,6 @@ from appliance.ha.agent import (
     remedies,
     restore,
     sites,
-    slot_files,
     standby_cluster,
     startup,
     storage,
@@ -39,7 +38,6 @@ from appliance.ha.agent import (
     votes,
 )
 from appliance.ha.agent.failed_replay import give_up_replay
-from appliance.ha.agent.lost_directory import discard_lost
 from appliance.ha.agent.operations import reload
 from appliance.ha.agent.page_repair import AbandonPages, write_pages
 from appliance.ha.agent.replacement import confirm_removal
@@ -51,6 +49,7 @@ from appliance.ha.model.actions import (
     Checkpoint,
     Decision,
     DiscardReplaced,
+    FeatureAction,
     FinishJob,
     MendRoles,
     NoteNeedsClone,
@@ -229,6 +228,18 @@ def discard_replaced(state: ClusterState, seen: Observation, policy: Policy) -> 
     return Decision("removing the replaced data directory, which is no longer needed", (DiscardReplaced(),))
 
 
+@frozen
+class DiscardLost(FeatureAction):
+    """Remove the kept data directory, as a job."""
+
+
+def discard_lost(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Require the operator's command in the log. A state that merely lacks the failover may be an old one (R23)."""
+    if seen.lost is None or seen.lost.operation not in state.zones.dropped or seen.job is not None:
+        return None
+    return Decision("removing the kept data directory, which an operator has dropped", (DiscardLost(),))
+
+
 RULES: tuple[Rule, ...] = (
     watch_server,
     adoption.take_over,
@@ -280,7 +291,7 @@ RULES: tuple[Rule, ...] = (
     connection_gate.keep_stopped,
     startup.rebuild,
     write_pages,
-    slot_files.place_slots,
+    logical.place_slots,
     startup.start_last,
     startup.start_standby,
     operations.restart,

@@ -11,7 +11,7 @@ from appliance.ha.agent.stop import is_checkpointed, stop_after_checkpoints
 from appliance.ha.model.actions import Decision, FeatureAction, NoteNeedsClone, Propose
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume
-from appliance.ha.model.stopping.write_stop import refuse_restart
+from appliance.ha.model.write_stop import refuse_restart
 
 
 def restart(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:

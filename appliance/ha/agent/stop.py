@@ -19,7 +19,7 @@ from appliance.ha.model.disk.slow_disk import why_slow
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import is_writable, may_resume, wait_after_failed_checkpoint
 from appliance.ha.model.reports import FRESH_S, ReportSeen
-from appliance.ha.model.stopping.stop_limit import stop_limit
+from appliance.ha.model.write_stop import stop_limit
 
 BLOCKED_S = 5.0
 """A server whose processes neither run nor wait for a disk for this long waits for something that will not come."""

@@ -29,7 +29,7 @@ from appliance.ha.model.disk.storage import has_lossless_successor
 from appliance.ha.model.predicates import free_timeline, keeps_lease_while_down
 from appliance.ha.model.reports import FRESH_S
 from appliance.ha.model.situation import Plan, Situation, fresh, in_vain, reported_position, silence_s
-from appliance.ha.model.stopping.stop_limit import stop_limit
+from appliance.ha.model.write_stop import stop_limit
 
 VOTES_WAIT_S = 1.0
 """How long to wait for the vote of a member that is known to be up, before the best available vote wins."""

@@ -7,7 +7,7 @@ log. A member without a report is not known to be down.
 import zlib
 
 from appliance.cluster import oldest_format, progress, synchronous
-from appliance.cluster.apply import apply
+from appliance.cluster.apply import apply, refusal_of
 from appliance.cluster.archive_replay.commands import EndReplay
 from appliance.cluster.commands import (
     AbandonBootstrap,
@@ -25,6 +25,7 @@ from appliance.cluster.commands import (
 from appliance.cluster.defects import Defect
 from appliance.cluster.events import whom
 from appliance.cluster.joint.values import WAITING
+from appliance.cluster.links.commands import NoteCard, SetAuthorities
 from appliance.cluster.records import Operation, OperationKind, Order, Phase
 from appliance.cluster.state import OLDEST_FORMAT
 from appliance.cluster.values import LeaseStatus, Reached, Rest, SyncSet
@@ -37,7 +38,6 @@ from appliance.ha.leader.archive_replay import advance_replay
 from appliance.ha.leader.backup_schedule import name_stanza, start_due
 from appliance.ha.leader.failover import appoint, depose_silent_primary, drop_target, open_election
 from appliance.ha.leader.joint import advance_joint
-from appliance.ha.leader.links import note_links
 from appliance.ha.leader.operations import take_turns
 from appliance.ha.leader.restore import advance_restore
 from appliance.ha.leader.rolling import begin_scheduled
@@ -98,6 +98,22 @@ def reach_oldest_format(now: Situation) -> Plan | None:
     if now.leader.leading_s <= now.policy.all_heard_after_s:
         return Plan("waiting for the members' first reports")
     return Plan(f"all running members support state format {OLDEST_FORMAT}", (RaiseFormat(OLDEST_FORMAT),))
+
+
+def note_links(now: Situation) -> Plan | None:
+    """Log what the linked peers need after a restart, and what a restart needs of them.
+
+    Propose nothing that would be refused, because this rule comes before those of a failover.
+    """
+    state, own = now.state, now.linked.authorities
+    if state.links and own is not None and own != state.authorities:
+        return Plan("recording this cluster's CAs for its peers", (SetAuthorities(own),))
+    for name, seen in now.linked.links.items():
+        link, command = state.links.get(name), NoteCard(name, seen.card)
+        news = link is not None and link.card is not None and not link.card.says_the_same(seen.card)
+        if news and refusal_of(state, command) is None:
+            return Plan(f"recording the state of {seen.card.cluster}", (command,))
+    return None
 
 
 def change_sync(now: Situation) -> Plan | None:

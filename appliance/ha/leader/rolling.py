@@ -35,8 +35,8 @@ from appliance.ha.model.disk.rebuild import Way
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen, loading_config
 from appliance.ha.model.requests import Switchover
 from appliance.ha.model.situation import Plan, Situation, fresh
-from appliance.ha.model.stopping.write_stop import max_stop_of, overrun_warning
 from appliance.ha.model.waiting import standstill_s
+from appliance.ha.model.write_stop import max_stop_of, overrun_warning
 
 HAND_OVER_WAIT_S = 30.0
 """A standby that was restarted a moment ago may have to catch up before it can take over."""

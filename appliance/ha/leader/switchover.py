@@ -4,7 +4,10 @@ from collections.abc import Mapping
 
 from appliance.cluster import elections
 from appliance.cluster.archive_replay.sources import last_replay
+from appliance.cluster.citus.groups import is_listed
+from appliance.cluster.citus.policy import HOLD_GRACE_S, HOLD_PAUSE_S
 from appliance.cluster.commands import AdvanceOperation, BeginScheduled, BeginScheduledTo
+from appliance.cluster.config import Policy
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import LeaseStatus
@@ -12,17 +15,16 @@ from appliance.frozen import replace
 from appliance.ha.admission.primary_change import requested_checks, target_of, write_stop_check
 from appliance.ha.election.eligibility import describe, failover_checks
 from appliance.ha.election.ranking import choose, counted_votes, why_no_winner
-from appliance.ha.leader.citus_hold import after_hold, needs_hold
 from appliance.ha.leader.unclean_stop import result_of_move
 from appliance.ha.model.checks import Check, refusal
 from appliance.ha.model.disk.slow_disk import SLOW_WRITE_S, longest_wait_s, why_slow
 from appliance.ha.model.disk.storage import successors
 from appliance.ha.model.lag import replay_left_s
-from appliance.ha.model.reports import Report, ReportSeen
+from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
 from appliance.ha.model.requests import Switchover, request_of
 from appliance.ha.model.situation import Plan, Situation, fresh
-from appliance.ha.model.stopping.write_stop import overrun_warning
 from appliance.ha.model.waiting import standstill_s
+from appliance.ha.model.write_stop import overrun_warning
 
 CHECKPOINT_WAIT_S = 10.0
 """Before the stop: how long to wait while neither the checkpoints nor a candidate's replay progress."""
@@ -129,6 +131,26 @@ def _may_stop(now: Situation, operation: Operation) -> tuple[Phase, str] | None:
         return (Phase.FAILED, "operation.stop: no checkpoint has completed, so writes may stop longer than --max-stop")
     stop = write_stop_check(request, now, checks)
     return step if stop.ok else (Phase.FAILED, f"{stop.code}: {stop.detail}")
+
+
+def needs_hold(state: ClusterState, policy: Policy, operation: Operation) -> bool:
+    """A Citus worker stops its primary only after the coordinator holds the statements for that group."""
+    wanted = policy.citus is not None and policy.citus.hold != "none" and operation.id not in state.citus.unheld
+    return wanted and operation.kind is OperationKind.SWITCHOVER and is_listed(state)
+
+
+def after_hold(operation: Operation, policy: Policy, primary: Report, waited_s: float) -> tuple[Phase, str] | None:
+    """Return the next phase, or None to wait. `waited_s` counts from when the primary asks at the latest."""
+    assert policy.citus is not None
+    hold = primary.hold if primary.hold is not None and primary.hold.operation == operation.id else None
+    if hold is not None and hold.held:
+        return Phase.STOPPING, hold.detail
+    if hold is None and waited_s <= 2 * (policy.citus.cooldown_s + HOLD_GRACE_S) + HOLD_PAUSE_S + FRESH_S:
+        return None
+    problem = f"the coordinator does not hold statements: {hold.detail if hold is not None else 'no answer in time'}"
+    if primary.ending:
+        return Phase.STOPPING, problem
+    return Phase.FAILED, f"citus.hold: {problem}; try again, or accept failing statements with `switchover --no-hold`"
 
 
 def awaited_members(state: ClusterState, operation: Operation) -> tuple[str, ...]:

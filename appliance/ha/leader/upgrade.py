@@ -27,10 +27,10 @@ from appliance.ha.leader.unclean_stop import why_unclean
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, ReportSeen
 from appliance.ha.model.situation import Plan, Situation, fresh, silence_s
-from appliance.ha.model.stopping.write_stop import estimate_of
 from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen
 from appliance.ha.model.upgrade import UpgradeStep as Step
 from appliance.ha.model.waiting import standstill_s
+from appliance.ha.model.write_stop import estimate_of
 
 _PREPARE_LIMIT_S = 900.0
 _STRAGGLER_S = 5.0

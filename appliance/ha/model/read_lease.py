@@ -8,7 +8,7 @@ from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.records import Config
 from appliance.cluster.state import ClusterState
 from appliance.ha.model.situation import Situation
-from appliance.ha.model.stopping.stop_limit import stop_limit
+from appliance.ha.model.write_stop import stop_limit
 
 
 def granted_s(state: ClusterState) -> float | None:

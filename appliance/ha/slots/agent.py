@@ -1,20 +1,23 @@
-"""Prepare a new primary's logical slots behind its closed connection gate (R21)."""
+"""A member's rules for logical slots (R21). They delay a standby's start or a primary's gate, so they are core."""
 
 from itertools import takewhile
 
 from appliance.cluster.config import Policy
 from appliance.cluster.records import Change, HistoryEntry
+from appliance.cluster.sites.roles import follows
 from appliance.cluster.sites.values import Cause
 from appliance.cluster.slots.values import is_table_sync
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment
 from appliance.ha.model.actions import Decision
+from appliance.ha.model.logical_slots import Fetch
 from appliance.ha.model.observation import Observation
 from appliance.ha.model.predicates import may_resume
-from appliance.ha.slots.actions import PrepareSlots
+from appliance.ha.slots.actions import FetchSlots, PlaceSlots, PrepareSlots
 
 _UNWRITTEN_BYTES = 1 << 20
 """A promotion itself writes far less WAL."""
+_BLOCKED_FETCH_S = 5.0
 
 
 def preparation(state: ClusterState, seen: Observation) -> PrepareSlots | None:
@@ -59,3 +62,22 @@ def prepare_slots(state: ClusterState, seen: Observation, policy: Policy) -> Dec
     if action is None or seen.instance is None or seen.instance.in_recovery:
         return None
     return Decision("preparing the logical slots before clients connect", (action,))
+
+
+def place_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+    """Give a stopped standby the slots that it lacks. No election waits for this, and blocked commits only briefly."""
+    logical = seen.logical
+    if (
+        logical.fetch is None
+        or state.election is not None
+        or (state.primary in {None, seen.me.name} and not follows(state))
+    ):
+        return None
+    if logical.fetch is Fetch.DUE:
+        return Decision("fetching the files of logical slots", (FetchSlots(),))
+    if logical.fetch is Fetch.FETCHED:
+        return Decision("placing the files of logical slots", (PlaceSlots(),))
+    needed = state.sync_now.wanted.blocked or state.may_wait_for(seen.me.name)
+    if needed and logical.fetch_s > _BLOCKED_FETCH_S:
+        return None
+    return Decision(f"fetching the files of logical slots ({logical.fetch_s:.0f} s)")

@@ -5,8 +5,8 @@ from typing import Any
 
 from appliance.cluster.standby.values import SOURCE
 from appliance.features.registry import FEATURES
+from appliance.ha.agent.decide import DiscardLost
 from appliance.ha.agent.failed_replay import DiscardFetchedWal
-from appliance.ha.agent.lost_directory import DiscardLost
 from appliance.ha.agent.operations import Reload
 from appliance.ha.agent.upgrade import RunUpgradeStep
 from appliance.ha.model.actions import FeatureAction

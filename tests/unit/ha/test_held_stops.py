@@ -19,7 +19,7 @@ from appliance.ha.model.activity import Activity, Session, Work
 from appliance.ha.model.checks import refusal
 from appliance.ha.model.observation import Notes, PostmasterSeen
 from appliance.ha.model.requests import Switchover
-from appliance.ha.model.stopping.write_stop import overrun_warning
+from appliance.ha.model.write_stop import overrun_warning
 from tests.unit.cluster import backups
 from tests.unit.cluster.building import LSN, contested, state, synchronous, vote
 from tests.unit.ha.building import ALL, WAITING, heard, operation, primary, report, situation

@@ -9,8 +9,7 @@ from appliance.cluster.config import Policy, read_policy
 from appliance.ha.model.disk.stalls import Stalls
 from appliance.ha.model.reports import ReportSeen
 from appliance.status.current import CurrentStatus
-from appliance.status.doctor import checkup
-from appliance.status.timeout_advice import OUTAGE_S, advised_settings
+from appliance.status.doctor import OUTAGE_S, advised_settings, checkup
 from tests.unit.api.building import TAKEN_S, published, report
 
 

@@ -12,8 +12,7 @@ from appliance.cluster.records import Phase
 from appliance.features.link.client import Watcher
 from appliance.features.link.messages import AskHold, LinkError
 from appliance.features.link.service import LinkService
-from appliance.ha.leader.citus_hold import needs_hold
-from appliance.ha.leader.switchover import CHECKPOINT_WAIT_S, awaited_members, is_prepared
+from appliance.ha.leader.switchover import CHECKPOINT_WAIT_S, awaited_members, is_prepared, needs_hold
 from appliance.ha.model.linked.citus import HoldSeen
 from appliance.node.features.service import IsCurrent, Job, Runtime
 from appliance.node.leader.coordinator import Watch

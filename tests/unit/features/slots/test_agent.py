@@ -8,10 +8,9 @@ from appliance.cluster.records import Change, HistoryEntry, Lost
 from appliance.cluster.values import Position
 from appliance.ha.agent import connection_gate
 from appliance.ha.agent.decide import decide
-from appliance.ha.agent.slot_files import place_slots
 from appliance.ha.model.logical_slots import Fetch, LogicalSeen
 from appliance.ha.slots.actions import FetchSlots, PlaceSlots, PrepareSlots
-from appliance.ha.slots.agent import preparation, prepare_slots
+from appliance.ha.slots.agent import place_slots, preparation, prepare_slots
 from tests.unit.cluster.building import AT, LSN, SWITCH, contested, synchronous, vacant
 from tests.unit.features.slots.building import CDC, TABLE_SYNC, keeping
 from tests.unit.ha.building import POLICY, instance, primary, standby, stopped

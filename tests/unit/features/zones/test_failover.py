@@ -11,7 +11,7 @@ from appliance.cluster.config import read_policy
 from appliance.cluster.values import LeaseStatus, Position
 from appliance.cluster.zones.commands import BeginZoneFailover, DropLost
 from appliance.cluster.zones.values import ZoneLoss, Zones
-from appliance.ha.agent.lost_directory import discard_lost
+from appliance.ha.agent.decide import discard_lost
 from appliance.ha.agent.startup import automatic_loss
 from appliance.ha.leader.plan import plan
 from appliance.ha.model.observation import LostSeen

@@ -28,9 +28,8 @@ from appliance.cluster.upgrade.values import Stage
 from appliance.cluster.values import Bootstrap, LeaseStatus, NodeRole, Position, Timeline
 from appliance.cluster.zones.values import Zones
 from appliance.ha.agent import startup
-from appliance.ha.agent.decide import RULES, decide, wants_lease
+from appliance.ha.agent.decide import RULES, DiscardLost, decide, wants_lease
 from appliance.ha.agent.failed_replay import DiscardFetchedWal
-from appliance.ha.agent.lost_directory import DiscardLost
 from appliance.ha.agent.operations import Reload
 from appliance.ha.agent.page_repair import WritePages
 from appliance.ha.agent.upgrade import RunUpgradeStep

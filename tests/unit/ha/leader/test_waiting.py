@@ -15,9 +15,9 @@ from appliance.ha.leader.plan import plan
 from appliance.ha.leader.switchover import advance_operation
 from appliance.ha.leader.upgrade import advance_upgrade
 from appliance.ha.model.activity import Activity, StopEstimate, Work
-from appliance.ha.model.stopping.write_stop import refuse_restart
 from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen, UpgradeStep
 from appliance.ha.model.waiting import ProgressClock
+from appliance.ha.model.write_stop import refuse_restart
 from tests.unit.cluster import backups, upgrades
 from tests.unit.cluster.building import LSN, state, vote
 from tests.unit.ha.building import ALL, heard, operation, report, situation, turn

@@ -1,4 +1,4 @@
-"""Estimate how long a switchover or restart stops writes, and compare that with the operator's --max-stop."""
+"""How long a switchover or restart stops writes, and the time that an operator's request leaves for that."""
 
 import math
 from collections.abc import Iterable
@@ -7,7 +7,7 @@ from appliance.cluster.commands import AdvanceOperation
 from appliance.cluster.events import parse_unix_s
 from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.state import ClusterState
-from appliance.frozen import replace
+from appliance.frozen import frozen, replace
 from appliance.ha.model.activity import StopEstimate
 from appliance.ha.model.checks import Check
 from appliance.ha.model.lag import replay_left_s
@@ -16,6 +16,11 @@ from appliance.ha.model.requests import Restart, Switchover, request_of
 
 _FIXED_S = 1.0
 """The part that does not grow with the database: the election and promotion, or the start."""
+FAILOVER_STOP_S = 3.0
+"""A sound primary with little to write stops cleanly in this time, which spares it a crash recovery and a rewind."""
+_TAKEOVER_S = 2.0
+"""The part of --max-stop that is kept for the kill, the election and the promotion."""
+_LEAST_STOP_S = 1.0
 
 
 def estimate_of(seen: ReportSeen | None) -> StopEstimate | None:
@@ -86,3 +91,33 @@ def refuse_restart(restart: Operation, estimate: StopEstimate | None) -> Advance
     """Return the command with which a primary refuses its restart in place, once its checkpoints have ended."""
     check = stop_check(estimate, max_stop_of(restart))
     return None if check.ok else AdvanceOperation(restart.id, Phase.FAILED, "", f"{check.code}: {check.detail}")
+
+
+@frozen
+class StopLimit:
+    seconds: float
+    source: str
+    """what sets it, for messages"""
+    is_failover: bool = False
+
+
+def stop_limit(state: ClusterState) -> StopLimit | None:
+    """Return the limit of the operation that is stopping the primary; None if the shutdown may take its time."""
+    operation = _stopping(state)
+    if operation is None:
+        return None
+    if operation.kind is OperationKind.FAILOVER:
+        return StopLimit(FAILOVER_STOP_S, "a failover", is_failover=True)
+    if max_stop_s := max_stop_of(operation):
+        return StopLimit(max(_LEAST_STOP_S, max_stop_s - _TAKEOVER_S), f"--max-stop {max_stop_s:g}s")
+    return None
+
+
+def _stopping(state: ClusterState) -> Operation | None:
+    held = state.appointment
+    if held is None:
+        return None
+    restart = state.turn(held.node, OperationKind.RESTART)
+    operation = state.running_operation() or (restart[0] if restart is not None else None)
+    stops = operation is not None and operation.phase is Phase.STOPPING and operation.epoch == held.epoch
+    return operation if stops else None

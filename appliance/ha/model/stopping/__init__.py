@@ -1,1 +1,0 @@
-"""How long a planned stop of the primary may take."""
