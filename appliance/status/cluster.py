@@ -355,12 +355,18 @@ def rounded(seconds: float | None) -> float | None:
 
 
 def _sync(present: CurrentStatus) -> SyncView:
-    wanted, settled = present.state.sync_now.wanted, present.state.settled
-    members = tuple(sorted(wanted.members))
+    wanted = present.state.sync_now.wanted
     found = durability.reported(present)
-    checked = (durability.verified(present), found.exceptions if found is not None and wanted.k else ())
-    mode, commit_wait = present.policy.synchronous_mode, durability.has_commit_wait(present)
-    return SyncView(mode, wanted.k, members, settled, wanted.failsafe, *checked, commit_wait)
+    return SyncView(
+        mode=present.policy.synchronous_mode,
+        k=wanted.k,
+        members=tuple(sorted(wanted.members)),
+        settled=present.state.settled,
+        failsafe=wanted.failsafe,
+        verified=durability.verified(present),
+        exceptions=found.exceptions if found is not None and wanted.k else (),
+        commit_wait=durability.has_commit_wait(present),
+    )
 
 
 def _raft(published: NodeSnapshot) -> RaftSummary:

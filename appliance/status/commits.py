@@ -6,14 +6,14 @@ from appliance.ha.model.reports import Report
 from appliance.status.current import CurrentStatus
 
 
-def _primary_report(present: CurrentStatus) -> Report | None:
+def heard_primary(present: CurrentStatus) -> Report | None:
     seen = present.heard().get(present.state.primary or "")
     return None if seen is None else seen.report
 
 
 def connected(present: CurrentStatus) -> frozenset[str]:
     """Return the synchronous standbys that stream according to the primary."""
-    report = _primary_report(present)
+    report = heard_primary(present)
     senders = () if report is None else report.senders
     return present.state.sync_now.wanted.members & {sender.member for sender in senders if sender.streaming}
 
@@ -21,7 +21,7 @@ def connected(present: CurrentStatus) -> frozenset[str]:
 def lack_standby(present: CurrentStatus) -> bool:
     """Return whether strict mode has no standby left. The last one stays in the synchronous set when it fails."""
     wanted = present.state.sync_now.wanted
-    report = _primary_report(present)
+    report = heard_primary(present)
     if report is None or report.in_recovery is not False:  # a missed poll lists no walsenders
         return wanted.blocked
     absent = wanted.k > 0 and wanted.members.isdisjoint(sender.member for sender in report.senders)
@@ -30,7 +30,7 @@ def lack_standby(present: CurrentStatus) -> bool:
 
 def unconfirmed(present: CurrentStatus) -> bool:
     """Return whether the primary reports that its commits get no confirmation."""
-    report = _primary_report(present)
+    report = heard_primary(present)
     return report is not None and report.durability is not None and report.durability.blocked
 
 

@@ -121,10 +121,13 @@ class CurrentStatus:
             return ReportSeen(self.published.report, self.age_s, None if seen is None else seen.clock)
         return None if seen is None else replace(seen, age_s=seen.age_s + self.age_s)
 
+    def reports(self) -> dict[str, ReportSeen]:
+        """Return the latest reports of any age, by member."""
+        return {name: seen for name in self.state.members if (seen := self.report(name)) is not None}
+
     def heard(self) -> dict[str, ReportSeen]:
         """Return the reports that are at most `failure_timeout` old, by member."""
-        found = {name: self.report(name) for name in self.state.members}
-        return {name: seen for name, seen in found.items() if seen and seen.age_s <= self.policy.failure_timeout_s}
+        return {name: seen for name, seen in self.reports().items() if seen.age_s <= self.policy.failure_timeout_s}
 
     @property
     def primary_lsn(self) -> int:

@@ -10,8 +10,8 @@ _EXCEPTIONS_SHOWN = 3
 
 def reported(present: CurrentStatus) -> Durability | None:
     """Return what the primary has verified; None if it is offline or has not verified anything yet."""
-    seen = present.heard().get(present.state.primary or "")
-    return None if seen is None else seen.report.durability
+    report = commits.heard_primary(present)
+    return None if report is None else report.durability
 
 
 def verified(present: CurrentStatus) -> bool:
@@ -28,8 +28,8 @@ def undermined(present: CurrentStatus) -> bool:
 
 
 def has_commit_wait(present: CurrentStatus) -> bool:
-    seen = present.heard().get(present.state.primary or "")
-    found = seen.report.commit_wait if seen is not None and seen.report.in_recovery is False else None
+    report = commits.heard_primary(present)
+    found = report.commit_wait if report is not None and report.in_recovery is False else None
     return found is not None and bool(found.in_force)
 
 

@@ -28,8 +28,7 @@ class ExplainView:
 def explain_view(published: NodeSnapshot, now_s: float, member: str = "") -> ExplainView:
     """Explain all members, or only `member`, which must exist."""
     present = CurrentStatus.at(published, now_s)
-    reports = {name: seen for name in present.state.members if (seen := present.report(name)) is not None}
-    found = explain(present.state, reports, present.policy, present.contact_s, seconds_between)
+    found = explain(present.state, present.reports(), present.policy, present.contact_s, seconds_between)
     if member:
         found = replace(found, members=tuple(m for m in found.members if m.member == member))
     return ExplainView(

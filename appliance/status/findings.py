@@ -36,13 +36,13 @@ _BACK = "the other nodes do not recognize {0} as a member; to add it again, run 
 
 _APPLICATION_ALERTS = frozenset({UNCHECKED_CODE, "subscription.restored"})
 
-
-Verdict = Literal["healthy", "degraded", "critical", "stale"]
 ARCHIVE_LAG_S = 60.0
 _ARCHIVE_SHARE = 0.1
 _QUERY_DELAY_S = 60.0
 """Twice the default max_standby_streaming_delay. A longer wait for a query also delays a failover noticeably."""
 _TLS_HOW_TO = "docs/how-to/tls-and-passwords.md"
+
+Verdict = Literal["healthy", "degraded", "critical", "stale"]
 
 
 def verdict(found: tuple[Finding, ...]) -> Verdict:
@@ -193,10 +193,10 @@ def _open_primary(present: CurrentStatus, name: str) -> Iterator[Finding]:
     elif work := _long_work(seen.report):
         message = f"primary {name} does not accept writes: PostgreSQL is {work}"
         yield Finding("primary.not_writable", "critical", name, message, _LET_IT_FINISH)
-    elif name == present.me:
-        yield from _own_primary(present)
     elif seen.report.gate:
         yield _gated(present, name, seen.report)
+    elif name == present.me:
+        yield from _own_primary(present)
     elif not seen.report.running or seen.report.in_recovery is not False:
         message = f"primary {name} does not accept writes: PostgreSQL is {seen.report.status}"
         yield Finding("primary.not_writable", "critical", name, message, seen.report.doing or "check the node's log")
@@ -268,6 +268,14 @@ def _alerts(present: CurrentStatus) -> Iterator[Finding]:
             yield _with_holders(finding, seen.report.load) if alert.code in CONNECTION_CODES else finding
 
 
+def _with_holders(finding: Finding, load: Load | None) -> Finding:
+    if load is None or not load.holders:
+        return replace(finding, application=True)
+    message = f"{finding.message}; {load.holders}"
+    hint = f"`appliance activity` shows who holds them; {finding.hint}"
+    return replace(finding, message=message, hint=hint, application=True)
+
+
 def health_findings(present: CurrentStatus) -> Iterator[Finding]:
     """Report the results of the members' health checks that do not travel as alerts."""
     for name, seen in sorted(present.heard().items()):
@@ -286,19 +294,9 @@ def health_findings(present: CurrentStatus) -> Iterator[Finding]:
             yield Finding("storage.filling", "degraded", name, f"{name}: {storage.free_room(place.path, place)}", hint)
 
 
-def _with_holders(finding: Finding, load: Load | None) -> Finding:
-    if load is None or not load.holders:
-        return replace(finding, application=True)
-    message = f"{finding.message}; {load.holders}"
-    hint = f"`appliance activity` shows who holds them; {finding.hint}"
-    return replace(finding, message=message, hint=hint, application=True)
-
-
 def _own_primary(present: CurrentStatus) -> Iterator[Finding]:
     """Check the local primary by the same test as `/primary`, so that the two always agree."""
-    if present.published.report.gate:
-        yield _gated(present, present.me, present.published.report)
-    elif not present.writable:
+    if not present.writable:
         left_s, report = present.lease_left_s, present.published.report
         lease = "no lease" if left_s is None else f"{left_s:.1f} s left on the lease"
         message = f"{present.me} does not accept writes: PostgreSQL is {report.status}, {lease}"
@@ -320,8 +318,7 @@ def _gated(present: CurrentStatus, name: str, report: Report) -> Finding:
 
 
 def _standbys(present: CurrentStatus) -> Iterator[Finding]:
-    for name in sorted(present.state.members):
-        member = present.state.members[name]
+    for name, member in sorted(present.state.members.items()):
         if name != present.state.primary and present.state.initialised:
             yield from _standby(present, member)
 
@@ -441,21 +438,9 @@ def _postgres(present: CurrentStatus, name: str, report: Report) -> Iterator[Fin
         yield Finding("member.not_streaming", "degraded", name, f"{name} is not streaming from {upstream}", doing)
     elif lagging := receive_lag(present, name, report):
         yield lagging
-    elif report.restoring:
-        yield from replay_lag(present, name, report)
-    else:
-        yield from _failover_readiness(present, name, report)
-
-
-def _failover_readiness(present: CurrentStatus, name: str, report: Report) -> Iterator[Finding]:
-    if report.unfit and report.unfit != report.trouble:
-        yield Finding(
-            "member.unfit",
-            "degraded",
-            name,
-            f"{name} is not a reliable standby: {report.unfit}",
-            f"correct that on {name}",
-        )
+    elif report.unfit and report.unfit != report.trouble and not report.restoring:
+        message = f"{name} is not a reliable standby: {report.unfit}"
+        yield Finding("member.unfit", "degraded", name, message, f"correct that on {name}")
     else:
         yield from replay_lag(present, name, report)
 
@@ -504,10 +489,10 @@ def _waits_for_query(lag: Lag | None) -> bool:
 
 def archive_lag(present: CurrentStatus) -> Iterator[Finding]:
     """Report an archiver that works, but more slowly than WAL is written."""
-    seen = present.heard().get(present.state.primary or "")
-    if seen is None or (backlog := seen.report.unarchived) is None or seen.report.archived is None:
+    report = commits.heard_primary(present)
+    if report is None or (backlog := report.unarchived) is None or report.archived is None:
         return
-    report, left_bytes = seen.report, seen.report.lsn - seen.report.archived.lsn
+    left_bytes = report.lsn - report.archived.lsn
     large = any(
         p.total_bytes and left_bytes > _ARCHIVE_SHARE * p.total_bytes for _, p in storage.places(report.storage)[-1:]
     )
@@ -580,9 +565,8 @@ def _remedy(me: str, why: str) -> str:
 
 
 def _certificates(present: CurrentStatus) -> Iterator[Finding]:
-    for name in sorted(present.state.members):
-        seen = present.report(name)
-        found = seen.report.certificate if seen is not None else None
+    for name, seen in sorted(present.reports().items()):
+        found = seen.report.certificate
         if found is None or not found.problem:
             continue
         hint = _certificate_remedy(name, found.fault)
@@ -596,7 +580,7 @@ def _certificates(present: CurrentStatus) -> Iterator[Finding]:
 
 def server_certificate_findings(present: CurrentStatus) -> Iterator[Finding]:
     """Check the certificates that clients see in place of the nodes' own."""
-    reported = _reported(present)
+    reported = _server_certificates(present)
     serving = [name for name, seen in reported.items() if seen and seen.expires_at and _has_postgres(present, name)]
     for name, seen in reported.items():
         if seen is not None and seen.problem:
@@ -609,15 +593,14 @@ def server_certificate_findings(present: CurrentStatus) -> Iterator[Finding]:
 
 
 def server_certificate_notices(present: CurrentStatus) -> Iterator[Finding]:
-    for name, seen in _reported(present).items():
+    for name, seen in _server_certificates(present).items():
         if seen is not None and seen.notice:
             message = f"the server certificate of {name}: {seen.notice}"
             yield Finding("certificate.server_pending", "advice", name, message, f"see {_TLS_HOW_TO}")
 
 
-def _reported(present: CurrentStatus) -> Mapping[str, ServerCertificateSeen | None]:
-    reports = {name: present.report(name) for name in sorted(present.state.members)}
-    return {name: seen.report.server_certificate for name, seen in reports.items() if seen is not None}
+def _server_certificates(present: CurrentStatus) -> Mapping[str, ServerCertificateSeen | None]:
+    return {name: seen.report.server_certificate for name, seen in sorted(present.reports().items())}
 
 
 def _has_postgres(present: CurrentStatus, name: str) -> bool:
@@ -626,9 +609,8 @@ def _has_postgres(present: CurrentStatus, name: str) -> bool:
 
 def _watchdogs(present: CurrentStatus) -> Iterator[Finding]:
     """Report unusable watchdogs. That is critical on a primary that requires one, because fencing relies on it."""
-    for name in sorted(present.state.members):
-        seen = present.report(name)
-        found = seen.report.watchdog if seen is not None else None
+    for name, seen in sorted(present.reports().items()):
+        found = seen.report.watchdog
         if found is None or not found.problem:
             continue
         primary = present.state.primary == name
@@ -671,9 +653,8 @@ def _clocks(present: CurrentStatus) -> Iterator[Finding]:
 
 
 def _rejected_tags(present: CurrentStatus) -> Iterator[Finding]:
-    for name in sorted(present.state.members):
-        seen = present.report(name)
-        if seen is not None and seen.report.objection:
+    for name, seen in sorted(present.reports().items()):
+        if seen.report.objection:
             code, problem = Refusal.parse(seen.report.objection)
             hint = f"correct the tags in the node.yml of {name} and restart its node process"
             hint = f"{hint}; or add the zone to `zones`" if code == "member.zone" else hint
@@ -682,13 +663,12 @@ def _rejected_tags(present: CurrentStatus) -> Iterator[Finding]:
 
 def _latent_faults(present: CurrentStatus) -> Iterator[Finding]:
     """Report latent faults of a running PostgreSQL, and routing failures."""
-    for name in sorted(present.state.members):
-        seen = present.report(name)
-        if seen is not None and seen.report.trouble:
+    for name, seen in sorted(present.reports().items()):
+        if seen.report.trouble:
             message = f"PostgreSQL on {name}: {seen.report.trouble}"
             hint = f"fix this on {name}; `appliance logs --postgres --member {name}` has the details"
             yield Finding("postgresql.trouble", "degraded", name, message, hint)
-        if seen is not None and seen.report.routing_problem:
+        if seen.report.routing_problem:
             hint = f"clients cannot connect through this route; check `vip` and `pgbouncer` in the node.yml of {name}"
             yield Finding("routing.failed", "degraded", name, f"{name} {seen.report.routing_problem}", hint)
 
