@@ -18,7 +18,7 @@ from appliance.ha.model import conflicts, requests
 from appliance.ha.model.checks import Check, refusal
 from appliance.ha.model.conflicts import Conflicts, Outcome
 from appliance.ha.model.replicas import quorum_problem
-from appliance.ha.model.reports import FRESH_S, ReportSeen
+from appliance.ha.model.reports import FRESH_S, ReportSeen, fresh_report, only_fresh
 from appliance.words import utc
 
 
@@ -53,12 +53,13 @@ def removal_checks(
 
 
 def _down(state: ClusterState, reports: Mapping[str, ReportSeen]) -> frozenset[str]:
-    running = {name for name, seen in reports.items() if seen.age_s <= FRESH_S and seen.report.running}
+    running = {name for name, seen in only_fresh(reports).items() if seen.report.running}
     return frozenset(state.members.keys() - running)
 
 
 def _strict_after_removal(state: ClusterState, name: str, absent: Collection[str]) -> Check:
-    after = replace(_without(state, name), removed=state.removed | {name})
+    others = {m.name: m for m in state.members.values() if m.name != name}
+    after = replace(state, members=others, removed=state.removed | {name})
     check = strict_without(after, name, absent)
     has_one_standby = synchronous.possible_standbys(after) == 1 < synchronous.possible_standbys(state)
     if check.ok and has_one_standby and synchronous.is_strict(after, policy_in_force(state)):
@@ -110,8 +111,7 @@ def resume_checks(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tup
         Check("cluster.not_paused", "", paused, "the cluster is paused" if paused else "the cluster is not paused")
     ]
     if held is not None and held.unguarded:
-        seen = reports.get(held.node)
-        there = seen is not None and seen.age_s <= FRESH_S
+        there = fresh_report(reports, held.node) is not None
         silent = (
             f"{held.node} is unreachable and may be running without a fencing deadline: no other member is elected"
             " until it returns or is declared stopped"
@@ -119,10 +119,6 @@ def resume_checks(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tup
         detail = f"{held.node} gets its fencing deadline back" if there else silent
         checks.append(Check("lease.unguarded", "", True, detail))
     return tuple(checks)
-
-
-def _without(state: ClusterState, name: str) -> ClusterState:
-    return replace(state, members={m.name: m for m in state.members.values() if m.name != name})
 
 
 def strict_without(state: ClusterState, name: str, absent: Collection[str] = ()) -> Check:

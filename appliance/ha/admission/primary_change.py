@@ -24,7 +24,7 @@ from appliance.ha.model.backup.archive_search import archive_checks, skip_check
 from appliance.ha.model.checks import Check, refusal
 from appliance.ha.model.conflicts import Conflicts
 from appliance.ha.model.disk.storage import has_lossless_successor
-from appliance.ha.model.reports import FRESH_S, ReportSeen
+from appliance.ha.model.reports import ReportSeen, fresh_report
 from appliance.ha.model.situation import Situation
 from appliance.ha.model.write_stop import estimate_of, stop_check, with_enforcement
 
@@ -53,9 +53,14 @@ def write_stop_check(
 
 def requested_checks(request: requests.Switchover, context: _Known) -> tuple[Check, ...]:
     """Check a switchover with all its options: on arrival, when it is due, and before the primary stops."""
-    known = (context.state, context.reports, context.policy)
     checks = switchover_checks(
-        *known, request.to, request.source, allow_slot_loss=request.allow_slot_loss, allow_unfit=request.allow_unfit
+        context.state,
+        context.reports,
+        context.policy,
+        request.to,
+        request.source,
+        allow_slot_loss=request.allow_slot_loss,
+        allow_unfit=request.allow_unfit,
     )
     return _zone_checks(request.zone, context, checks) if request.zone else checks
 
@@ -137,8 +142,8 @@ def _data_loss_checks(request: requests.Failover, context: RequestContext) -> tu
 
 def replayer(request: requests.Failover, state: ClusterState, reports: Mapping[str, ReportSeen]) -> str:
     """A primary that reports is stopped first, and then has all the WAL that it has archived."""
-    primary = reports.get(state.primary or "")
-    has_primary = primary is not None and primary.age_s <= FRESH_S and primary.report.in_recovery is False
+    primary = fresh_report(reports, state.primary)
+    has_primary = primary is not None and primary.in_recovery is False
     return request.to if request.allow_data_loss and not has_primary and state.standby_leader is None else ""
 
 

@@ -26,7 +26,7 @@ from appliance.ha.model.disk.copies import restorable, sound_members, too_few_co
 from appliance.ha.model.disk.free_space import least_stored_bytes, spare_after_copy
 from appliance.ha.model.disk.storage import has_lossless_successor
 from appliance.ha.model.observation import Pending
-from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config, loading_config
+from appliance.ha.model.reports import FRESH_S, ReportSeen, lacks_config, loading_config, only_fresh
 from appliance.ha.model.write_stop import estimate_of, stop_check, with_enforcement
 from appliance.words import size
 
@@ -156,7 +156,7 @@ def switchover_refusals(state: ClusterState, reports: Mapping[str, ReportSeen]) 
     """Refuse a rolling restart whose switchover cannot work. Lag is left to the operation, which waits for it."""
     others = (m for m in state.members.values() if m.name != state.primary and m.role is not NodeRole.WITNESS)
     candidates = [member for member in others if not member.nofailover]
-    reporting = {name for name, seen in reports.items() if seen.age_s <= FRESH_S}
+    reporting = only_fresh(reports)
     if not candidates:
         code, why = "restart.no_candidate", "no other member may become the primary"
     elif state.pause is not None:

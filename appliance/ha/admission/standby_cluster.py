@@ -9,12 +9,11 @@ from appliance.cluster.standby.values import StandbyStage
 from appliance.ha.admission.spec import RequestContext
 from appliance.ha.model.checks import Check
 from appliance.ha.model.linked.source import ACCEPT_LOSS, SourceReport
-from appliance.ha.model.reports import FRESH_S, Report
+from appliance.ha.model.reports import Report, fresh_report
 
 
 def leader_report(context: RequestContext) -> Report | None:
-    seen = context.reports.get(context.state.standby_leader or "")
-    return seen.report if seen is not None and seen.age_s <= FRESH_S else None
+    return fresh_report(context.reports, context.state.standby_leader)
 
 
 def role_checks(context: RequestContext, wanted: Policy, *, allow_data_loss: bool = False) -> Iterator[Check]:

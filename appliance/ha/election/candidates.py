@@ -17,12 +17,12 @@ from appliance.frozen import frozen, replace
 from appliance.ha.election.eligibility import has_data, reachable, tags, watchdog
 from appliance.ha.election.fitness import faults
 from appliance.ha.election.other_site import has_more, standby_position
-from appliance.ha.election.ranking import counted_votes, rank, would_appoint
+from appliance.ha.election.ranking import cast_votes, counted_votes, rank, would_appoint
 from appliance.ha.model.checks import Check, first_failed
 from appliance.ha.model.disk.storage import NO_ROOM, level, places
 from appliance.ha.model.linked.links import DOWN_S, UNLINKED, Linked
 from appliance.ha.model.reports import FRESH_S, LeaderSeen, ReportSeen
-from appliance.ha.model.situation import Situation
+from appliance.ha.model.situation import Situation, storage_of
 from appliance.ha.model.voters import can_vote, is_replaced
 
 _ORDER = (
@@ -221,8 +221,7 @@ def _warnings(
 
 def _may_write(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy) -> str:
     now = _simulated(state, reports, policy)
-    votes = (seen.report.vote for seen in now.reports.values())
-    cast = [vote for vote in votes if vote is not None]
+    cast = cast_votes(now)
     refused = elections.may_run_on(now.state, cast) or elections.vouched_for(now.state, cast)
     return Refusal.parse(refused).message
 
@@ -362,7 +361,7 @@ def _checks(now: Situation, member: Member, vote: Vote | None, behind: int | Non
     if elections.astray(now.state, vote):
         detail = f"has diverged, with WAL up to {data_loss.shown(vote.position)}: {_FORCE}"
         return (*found, Check("candidate.astray", member.name, False, detail))
-    votes = tuple(s.report.vote for s in now.reports.values() if s.report.vote is not None)
+    votes = cast_votes(now)
     known = (v for v in votes if elections.eligible(now.state, v) is None and not elections.astray(now.state, v))
     found.append(_behind(now, vote, elections.best(known)))
     if not now.state.synchronous:
@@ -371,8 +370,7 @@ def _checks(now: Situation, member: Member, vote: Vote | None, behind: int | Non
 
 
 def _room(now: Situation, name: str) -> Check:
-    seen = now.reports.get(name)
-    storage = seen.report.storage if seen is not None else None
+    storage = storage_of(now, name)
     ok = level(storage, now.policy) > NO_ROOM
     free = min((place.free_bytes for _, place in places(storage) if place.free_bytes is not None), default=None)
     detail = "free disk space is unknown" if free is None else f"{free} bytes free"

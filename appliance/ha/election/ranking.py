@@ -14,7 +14,7 @@ from appliance.ha.model.disk.slow_disk import longest_wait_s, why_slow
 from appliance.ha.model.disk.storage import NO_ROOM, hung_after_s, lack, level, steps
 from appliance.ha.model.lag import CATCH_UP_LIMIT_S, replay_left_s
 from appliance.ha.model.reports import ready_slots
-from appliance.ha.model.situation import Situation
+from appliance.ha.model.situation import Situation, storage_of
 from appliance.ha.model.voters import keeps_data
 
 _ENDLESS_S = 1e6
@@ -22,10 +22,13 @@ TARGET_WAIT_S = 5.0
 """How long a switchover's election waits for its target before any member may win."""
 
 
+def cast_votes(now: Situation) -> tuple[Vote, ...]:
+    return tuple(seen.report.vote for seen in now.reports.values() if seen.report.vote is not None)
+
+
 def counted_votes(now: Situation) -> tuple[Vote, ...]:
     """Return the votes that count. R7 may need the vote of a member that cannot become primary; R10 never does."""
-    given = (r.report.vote for r in now.reports.values() if r.report.vote is not None)
-    counted = (v for v in given if elections.eligible(now.state, v) is None)
+    counted = (v for v in cast_votes(now) if elections.eligible(now.state, v) is None)
     able = (v for v in counted if _asked(now, v.node) or not elections.astray(now.state, v))
     kept = [v for v in able if _may_win(now, v.node) or _shows_commits(now.state, v.node)]
     return tuple(sorted(kept, key=lambda v: v.node))
@@ -74,8 +77,7 @@ def _is_abandoned(now: Situation, node: str) -> bool:
 
 
 def _slow_disk(now: Situation, node: str) -> str:
-    seen = now.reports.get(node)
-    return why_slow(seen.report.storage) if seen is not None else ""
+    return why_slow(storage_of(now, node))
 
 
 def _replay_pending(now: Situation, node: str) -> bool:
@@ -98,13 +100,11 @@ def _replays_longer(now: Situation, node: str) -> bool:
 
 
 def _room(now: Situation, node: str) -> int:
-    seen = now.reports.get(node)
-    return level(seen.report.storage if seen is not None else None, now.policy)
+    return level(storage_of(now, node), now.policy)
 
 
 def _steps(now: Situation, node: str) -> int:
-    seen = now.reports.get(node)
-    return steps(seen.report.storage if seen is not None else None, now.policy)
+    return steps(storage_of(now, node), now.policy)
 
 
 def for_want_of_room(now: Situation, winner: Vote) -> str:
@@ -148,10 +148,9 @@ def _clock_drifts(now: Situation, node: str) -> bool:
 
 
 def _lack(now: Situation, node: str) -> str:
-    seen = now.reports.get(node)
     if _room(now, node) != NO_ROOM and (slow := _slow_disk(now, node)):
         return slow
-    return lack(seen.report.storage if seen is not None else None, now.policy)
+    return lack(storage_of(now, node), now.policy)
 
 
 def _asked(now: Situation, node: str) -> bool:
@@ -255,8 +254,7 @@ def _never_opened(state: ClusterState, node: str) -> int:
 
 
 def why_no_winner(now: Situation, votes: tuple[Vote, ...]) -> str:
-    given = (seen.report.vote for seen in now.reports.values() if seen.report.vote is not None)
-    judged = (*votes, *(vote for vote in given if vote not in votes and progress.reverted(now.state, vote)))
+    judged = (*votes, *(vote for vote in cast_votes(now) if vote not in votes and progress.reverted(now.state, vote)))
     refused = {v.node: elections.may_appoint(now.state, v.node, judged) for v in judged}
     voters = sorted(name for name, seen in now.reports.items() if seen.report.vote is not None)
     refused |= {node: why for node in voters if (why := _would_not_open(now, node))}

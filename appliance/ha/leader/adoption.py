@@ -2,8 +2,8 @@
 
 from appliance.cluster.adoption.commands import AdvanceAdoption, AdvanceMember
 from appliance.cluster.adoption.values import Adoption, AdoptionPhase, Stage
-from appliance.ha.model.reports import Report
-from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.model.reports import fresh_report
+from appliance.ha.model.situation import Plan, Situation
 from appliance.ha.model.waiting import standstill_s
 
 
@@ -29,13 +29,8 @@ def advance_adoption(now: Situation) -> Plan | None:
     return Plan("waiting for the adopted servers to restart")
 
 
-def _report(now: Situation, name: str) -> Report | None:
-    seen = fresh(now, name)
-    return None if seen is None else seen.report
-
-
 def _runs_guarded(now: Situation, name: str) -> bool:
-    report = _report(now, name)
+    report = fresh_report(now.reports, name)
     if report is None or name not in now.state.members or report.incarnation != now.state.members[name].incarnation:
         return False
     if report.adoption is not None and not report.adoption.converted:
@@ -44,7 +39,7 @@ def _runs_guarded(now: Situation, name: str) -> bool:
         upstreams = (seen.report.adoption for seen in now.reports.values() if seen.report.adoption is not None)
         own = report.adoption.application_name.lower() if report.adoption is not None else ""
         return report.streaming and any(own in upstream.senders for upstream in upstreams)
-    primary = _report(now, now.state.primary or "")
+    primary = fresh_report(now.reports, now.state.primary)
     if name == now.state.primary:
         return report.in_recovery is False
     # The primary lists a walsender only once it has the member's new name, so commits can wait for it (R7b).
@@ -53,7 +48,8 @@ def _runs_guarded(now: Situation, name: str) -> bool:
 
 
 def _next_restart(now: Situation, adoption: Adoption) -> Plan | None:
-    primary, standbys = _report(now, adoption.primary), {name: _report(now, name) for name in adoption.standbys}
+    primary = fresh_report(now.reports, adoption.primary)
+    standbys = {name: fresh_report(now.reports, name) for name in adoption.standbys}
     if not adoption.all_reach(Stage.PREPARED) or Stage.RESTARTING in adoption.stages.values():
         return None
     if primary is None or primary.adoption is None or primary.in_recovery is not False:

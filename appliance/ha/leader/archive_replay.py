@@ -12,7 +12,7 @@ from appliance.cluster.values import Position, Vote
 from appliance.ha.election.ranking import counted_votes
 from appliance.ha.model.backup.archive_search import stalled_result
 from appliance.ha.model.requests import Failover, request_of
-from appliance.ha.model.situation import Plan, Situation
+from appliance.ha.model.situation import Plan, Situation, unheard_s
 from appliance.ha.model.waiting import standstill_s
 
 STANDSTILL_S = 60.0
@@ -92,8 +92,7 @@ def advance_replay(now: Situation) -> Plan | None:
 
 
 def _why_interrupted(now: Situation, replay: ArchiveReplay) -> str:
-    seen = now.reports.get(replay.member)
-    silent_s = min(now.leader.leading_s, seen.age_s) if seen is not None else now.leader.leading_s
+    silent_s = unheard_s(now, replay.member)
     if silent_s > SILENCE_S:
         return f"it has not reported for {silent_s:.0f} s"
     if operation_id(now.state) != replay.operation:

@@ -9,7 +9,7 @@ from appliance.cluster.backup.values import Attempt, Backups, Catalog, Task
 from appliance.cluster.records import REPOSITORY_TASKS, Operation, OperationKind, Order, Phase
 from appliance.frozen import replace
 from appliance.ha.leader.backup_members import archiving_primary, backup_member, drill_member, expiry_member
-from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.model.situation import Plan, Situation, fresh, unheard_s
 
 LOST_S = 60.0
 """A node process that restarts within this time runs its task again."""
@@ -156,8 +156,7 @@ def watch(now: Situation, operation: Operation) -> Plan | None:
     member = operation.task.member if operation.task is not None else ""
     if not member:
         return None  # the next primary takes it over
-    seen = now.reports.get(member)
-    silent_s = min(now.leader.leading_s, seen.age_s) if seen is not None else now.leader.leading_s
+    silent_s = unheard_s(now, member)
     if silent_s <= LOST_S and member in now.state.members:
         return None
     message = f"{member} has not reported for {silent_s:.0f} s"

@@ -51,7 +51,7 @@ from appliance.ha.leader.zone_failover import fail_over_zone
 from appliance.ha.model.abort import abort, abort_handover, running
 from appliance.ha.model.checks import refusal
 from appliance.ha.model.requests import Switchover
-from appliance.ha.model.situation import Plan, Rule, Situation, fresh, reported_position
+from appliance.ha.model.situation import Plan, Rule, Situation, fresh, reported_position, unheard_s
 
 NOTE_EVERY_S = 5.0
 BOOTSTRAP_SILENCE_S = 10.0
@@ -182,10 +182,7 @@ def _advanced(now: Situation, timeline: int) -> dict[str, Reached]:
 def abandon_bootstrap(now: Situation) -> Plan | None:
     """Give up a bootstrap whose node has disappeared, so that another member can be bootstrapped."""
     begun = now.state.bootstrap
-    if begun is None:
-        return None
-    seen = now.reports.get(begun.node)
-    if min(now.leader.leading_s, seen.age_s if seen is not None else now.leader.leading_s) <= BOOTSTRAP_SILENCE_S:
+    if begun is None or unheard_s(now, begun.node) <= BOOTSTRAP_SILENCE_S:
         return None
     reason = f"{begun.node} has been unreachable for more than {BOOTSTRAP_SILENCE_S:g} s"
     return Plan(reason, (AbandonBootstrap(begun.node, reason),))

@@ -34,7 +34,7 @@ from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.disk.rebuild import Way
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen, loading_config
 from appliance.ha.model.requests import Switchover
-from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.model.situation import Plan, Situation, fresh, unheard_s
 from appliance.ha.model.waiting import standstill_s
 from appliance.ha.model.write_stop import max_stop_of, overrun_warning
 
@@ -122,9 +122,7 @@ def _elected_with_old_data(state: ClusterState, step: Step) -> str:
 def _copy_limit_s(now: Situation, operation: Operation, _unchanged: bool) -> float | None:
     """A copy may take any time, as long as its member reports."""
     assert operation.step is not None
-    seen = now.reports.get(operation.step.member)
-    silent_s = min(now.leader.leading_s, seen.age_s) if seen is not None else now.leader.leading_s
-    return _SILENCE_LIMIT_S if silent_s > _SILENCE_LIMIT_S else None
+    return _SILENCE_LIMIT_S if unheard_s(now, operation.step.member) > _SILENCE_LIMIT_S else None
 
 
 def _finish_restart(now: Situation, operation: Operation, done: str) -> Plan | None:
@@ -324,7 +322,6 @@ def _switch_over(now: Situation, operation: Operation, step: Step) -> Plan | Non
     """Run the primary's step of a rolling restart as a separate switchover, which restarts it as a standby."""
     name = f"{operation.id}-{sum(s.done for s in operation.steps)}"
     move = next((o for o in now.state.operations if o.id == name), None)
-    reason = f"rolling restart {operation.id}"
     if move is not None and not _is_part_of(now.state, move, operation):
         return _end(now, operation, Phase.FAILED, f"another operation has the ID {name}; request the restart again")
     if move is not None:
@@ -338,7 +335,7 @@ def _switch_over(now: Situation, operation: Operation, step: Step) -> Plan | Non
         id=name,
         kind=OperationKind.SWITCHOVER,
         requester=operation.requester,
-        reason=reason,
+        reason=f"rolling restart {operation.id}",
         target=target_of(Switchover(), now),
         epoch=held.epoch,
         at=now.wall_time,

@@ -22,7 +22,7 @@ from appliance.ha.model.disk.storage import successors
 from appliance.ha.model.lag import replay_left_s
 from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
 from appliance.ha.model.requests import Switchover, request_of
-from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.model.situation import Plan, Situation, fresh, storage_of
 from appliance.ha.model.waiting import standstill_s
 from appliance.ha.model.write_stop import overrun_warning
 
@@ -86,8 +86,7 @@ def _after_appointment(now: Situation, operation: Operation) -> tuple[Phase, str
     assert held is not None
     if held.opened:
         summary = f"{held.node} is primary on timeline {held.timeline}"
-        source = now.reports.get(operation.source)
-        slow_disk = why_slow(source.report.storage) if source is not None else ""
+        slow_disk = why_slow(storage_of(now, operation.source))
         if operation.target == held.node or (not operation.target and held.node != operation.source):
             return result_of_move(now.state, operation, summary, slow_disk)
         wanted = operation.target or "another member"

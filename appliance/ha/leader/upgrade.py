@@ -26,7 +26,7 @@ from appliance.ha.election.sync_selection import wanted_next
 from appliance.ha.leader.unclean_stop import why_unclean
 from appliance.ha.model.predicates import primary_report
 from appliance.ha.model.reports import FRESH_S, ReportSeen
-from appliance.ha.model.situation import Plan, Situation, fresh, silence_s
+from appliance.ha.model.situation import Plan, Situation, fresh, silence_s, unheard_s
 from appliance.ha.model.upgrade import UpgradeRecord, UpgradeSeen
 from appliance.ha.model.upgrade import UpgradeStep as Step
 from appliance.ha.model.waiting import standstill_s
@@ -351,8 +351,7 @@ def _problem(now: Situation, upgrade: Upgrade, names: Iterable[str], step: Step)
 
 
 def _silent_s(now: Situation, name: str) -> float:
-    seen, known_s = now.reports.get(name), min(now.leader.leading_s, now.leader.epoch_s)
-    return known_s if seen is None else min(known_s, seen.age_s)
+    return min(unheard_s(now, name), now.leader.epoch_s)
 
 
 def _is_awaited(now: Situation, upgrade: Upgrade) -> bool:

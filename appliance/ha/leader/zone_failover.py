@@ -11,7 +11,7 @@ from appliance.frozen import replace
 from appliance.ha.election.other_site import has_more
 from appliance.ha.election.ranking import awaited, counted_votes, may_be_forced, rank
 from appliance.ha.leader.failover import VOTES_WAIT_S, appoint
-from appliance.ha.model.situation import Plan, Situation, fresh
+from appliance.ha.model.situation import Plan, Situation, fresh, unheard_s
 
 _ATTEMPTS = 3
 
@@ -28,9 +28,9 @@ def fail_over_zone(now: Situation) -> Plan | None:
         return _waiting(now, SPLITS)
     name = f"zone-{state.election.number}-"
     tried = sum(operation.id.startswith(name) for operation in state.operations)
-    silent_s = min(_silence_s(now, member) for member in members_in(state, zone))
+    silent_s = min(unheard_s(now, member) for member in members_in(state, zone))
     # A member that has voted and then gone silent gets as long to return as the zone did.
-    able = (vote for vote in votes if may_be_forced(now, vote) and _silence_s(now, vote.node) < accepts.after_s)
+    able = (vote for vote in votes if may_be_forced(now, vote) and unheard_s(now, vote.node) < accepts.after_s)
     winner = max(able, key=lambda vote: rank(now, vote), default=None)
     if silent_s < accepts.after_s:
         return _waiting(now, f"zone {zone} has not been unreachable for {accepts.after_s:g} s")
@@ -55,12 +55,6 @@ def fail_over_zone(now: Situation) -> Plan | None:
     return Plan(
         reason, (BeginZoneFailover(operation, epoch, winner.node, winner.position, known, reason, now.wall_time),)
     )
-
-
-def _silence_s(now: Situation, member: str) -> float:
-    """Count from this Raft leader's election at the earliest: the member may have reported to the previous one."""
-    seen = now.reports.get(member)
-    return now.leader.leading_s if seen is None else min(seen.age_s, now.leader.leading_s)
 
 
 def _still_connected(now: Situation, inside: frozenset[str]) -> str:

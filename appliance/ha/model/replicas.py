@@ -5,7 +5,7 @@ from dataclasses import field
 from typing import Literal
 
 from appliance.frozen import frozen
-from appliance.ha.model.reports import FRESH_S, ReportSeen
+from appliance.ha.model.reports import ReportSeen, only_fresh
 
 ReplicaRole = Literal["voter", "learner", "joining"]
 """A joining replica becomes a voter when it has caught up."""
@@ -37,8 +37,7 @@ def seen_by(
 
     A connected host may be hung, and a recent report may have been the node's last.
     """
-    fresh = {name for name, seen in reports.items() if seen.age_s <= FRESH_S}
-    return Replicas(leader, roles, frozenset({leader, *fresh.intersection(connected)}))
+    return Replicas(leader, roles, frozenset({leader, *(only_fresh(reports).keys() & connected)}))
 
 
 def quorum_problem(replicas: Replicas, *, removed: Collection[str] = (), disabled: Collection[str] = ()) -> str | None:

@@ -363,6 +363,15 @@ class ReportSeen:
     """as measured by the Raft leader; None: unknown"""
 
 
+def fresh_report(reports: Mapping[str, ReportSeen], name: str | None) -> Report | None:
+    seen = reports.get(name or "")
+    return seen.report if seen is not None and seen.age_s <= FRESH_S else None
+
+
+def only_fresh(reports: Mapping[str, ReportSeen]) -> dict[str, ReportSeen]:
+    return {name: seen for name, seen in reports.items() if seen.age_s <= FRESH_S}
+
+
 def of_generation(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Mapping[str, ReportSeen]:
     """Drop the reports of another generation, whose timelines and positions mean something else (R22)."""
     return {name: seen for name, seen in reports.items() if seen.report.generation == state.generation.number}

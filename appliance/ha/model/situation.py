@@ -1,7 +1,6 @@
 """The input and output of `plan`, and the helpers that several of its rules share."""
 
 from collections.abc import Callable, Mapping
-from dataclasses import field
 
 from appliance.cluster.commands import Command
 from appliance.cluster.config import Policy
@@ -10,6 +9,7 @@ from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Position
 from appliance.frozen import frozen
 from appliance.ha.model.linked.links import UNLINKED, Linked
+from appliance.ha.model.observation import StorageSeen
 from appliance.ha.model.reports import FRESH_S, LeaderSeen, ReportSeen
 
 VAIN_S = 5.0
@@ -38,7 +38,7 @@ class Situation:
 @frozen
 class Plan:
     because: str
-    commands: tuple[Command, ...] = field(default=())
+    commands: tuple[Command, ...] = ()
     rule: str = ""
     no_winner: str = ""
     """why no member can win the open election; empty if one can, or if that was not evaluated"""
@@ -53,6 +53,16 @@ Rule = Callable[[Situation], Plan | None]
 def fresh(now: Situation, node: str) -> ReportSeen | None:
     seen = now.reports.get(node)
     return seen if seen is not None and seen.age_s <= FRESH_S else None
+
+
+def unheard_s(now: Situation, member: str) -> float:
+    """Count from this Raft leader's election at the earliest: the member may have reported to the previous one."""
+    seen = now.reports.get(member)
+    return now.leader.leading_s if seen is None else min(seen.age_s, now.leader.leading_s)
+
+
+def storage_of(now: Situation, member: str) -> StorageSeen | None:
+    return now.reports[member].report.storage if member in now.reports else None
 
 
 def silence_s(leader: LeaderSeen) -> float:

@@ -13,18 +13,22 @@ from appliance.ha.election.fitness import faults
 from appliance.ha.model.lag import describe_replay, replays_slowly
 from appliance.ha.model.linked.links import Progress
 from appliance.ha.model.predicates import primary_report
-from appliance.ha.model.reports import FRESH_S, Report, ReportSeen
+from appliance.ha.model.reports import Report, ReportSeen, only_fresh
 
 
 def progress_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Progress:
-    fresh = {name: seen for name, seen in reports.items() if seen.age_s <= FRESH_S}
+    fresh = only_fresh(reports)
     progress = _of_leader(state, fresh)
     if state.site is not None and state.site.gave_up and state.standby is not None and not state.standby.adopted:
         return replace(progress, position=None)  # it may be that of this site's own last primary
     if stored_policy(state.config).backup.enabled:
         primary, catalog = primary_report(state, fresh) if state.primary else None, state.backups.catalog
-        progress = replace(progress, stanza=state.backups.stanza, archived=primary.archived if primary else None)
-        progress = replace(progress, windows=catalog.windows[-5:] if catalog else ())
+        progress = replace(
+            progress,
+            stanza=state.backups.stanza,
+            archived=primary.archived if primary else None,
+            windows=catalog.windows[-5:] if catalog else (),
+        )
     fewest = min((faults(fresh[name]) for name in leader_candidates(state, fresh)), key=len, default=())
     return replace(progress, received=_received(state, fresh), fault=fewest[0].message if fewest else "")
 
