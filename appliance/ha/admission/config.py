@@ -76,41 +76,35 @@ def config_checks(
         *_right_checks(before, policy, right),
         *checks,
         minimums_check(state, policy, before),
-        *_losses(before, policy),
+        *(Check("config.gives_up", "", True, loss) for loss in _losses(before, policy)),
     )
 
 
-def _losses(before: Policy, policy: Policy) -> Iterator[Check]:
+def _losses(before: Policy, policy: Policy) -> Iterator[str]:
     """Name what is given up by leaving out a setting, which the list of changed keys does not make clear."""
     for name in sorted({*before.slots, *before.logical.declared} - {*policy.slots, *policy.logical.declared}):
-        detail = f"DROPS slots.{name} once it is idle; its consumer loses what it has not received"
-        yield Check("config.gives_up", "", True, detail)
+        yield f"DROPS slots.{name} once it is idle; its consumer loses what it has not received"
     if before.commit_wait != policy.commit_wait == "off":
-        detail = "STOPS commit_wait at the next restart; a failover can then lose a cancelled commit"
-        yield Check("config.gives_up", "", True, detail)
+        yield "STOPS commit_wait at the next restart; a failover can then lose a cancelled commit"
     if before.pooled_sessions != policy.pooled_sessions == "off":
-        detail = (
+        yield (
             "STOPS pooled_sessions: pooled clients can be disconnected once, and then share their settings, role"
             " and unnamed statement"
         )
-        yield Check("config.gives_up", "", True, detail)
     elif before.pooled_sessions == "refuse" and policy.pooled_sessions in {"pin", "report"}:
-        detail = (
+        yield (
             "STOPS refusing LISTEN, session advisory locks and similar state: such a client keeps its server connection"
         )
-        yield Check("config.gives_up", "", True, detail)
     if (before.api_certificates, policy.api_certificates) == ("members", "any"):
-        detail = "GRANTS the scope admin to every certificate that a CA in tls.ca has signed"
-        yield Check("config.gives_up", "", True, detail)
+        yield "GRANTS the scope admin to every certificate that a CA in tls.ca has signed"
     was, now = before.backup, policy.backup
     if was.enabled and not now.enabled:
-        yield Check("config.gives_up", "", True, "STOPS backups and WAL archiving; later commits cannot be restored")
+        yield "STOPS backups and WAL archiving; later commits cannot be restored"
     elif was.enabled and now.keep_days < was.keep_days:
-        detail = f"SHORTENS backup.keep from {was.keep_days} to {now.keep_days} days; older recovery points expire"
-        yield Check("config.gives_up", "", True, detail)
+        yield f"SHORTENS backup.keep from {was.keep_days} to {now.keep_days} days; older recovery points expire"
     if _reduces_second(was, now):
         change = "SHORTENS the retention of" if now.second else "STOPS backups and WAL archiving to"
-        yield Check("config.gives_up", "", True, f"{change} the second repository")
+        yield f"{change} the second repository"
 
 
 def _reduces_second(was: BackupPolicy, now: BackupPolicy) -> bool:

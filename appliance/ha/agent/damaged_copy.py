@@ -20,8 +20,18 @@ def marked(notes: Notes, state: ClusterState, seen: Observation, *, needed: bool
 
 
 def unmarked(notes: Notes) -> Notes:
-    notes = replace(notes, way=Way.NONE, way_reason="", lacks_space="", restores_failed=0)
-    return replace(notes, needs_clone=False, clone_optional=False, damaged_sources=(), damage="", damage_cause=None)
+    return replace(
+        notes,
+        way=Way.NONE,
+        way_reason="",
+        lacks_space="",
+        restores_failed=0,
+        needs_clone=False,
+        clone_optional=False,
+        damaged_sources=(),
+        damage="",
+        damage_cause=None,
+    )
 
 
 def with_way(notes: Notes, action: Action, reason: str) -> Notes:

@@ -8,7 +8,7 @@ from appliance.cluster.config import Policy
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import NodeRole
 from appliance.ha.agent.stop import stop
-from appliance.ha.model.actions import Action, BeginNotes, Decision, MarkDirectory, NoteFenced, StopMode, StopPostgres
+from appliance.ha.model.actions import BeginNotes, Decision, MarkDirectory, NoteFenced, StopMode, StopPostgres
 from appliance.ha.model.observation import Notes, Observation
 from appliance.ha.model.predicates import is_writable, may_resume, me, same_cluster, strange
 
@@ -76,7 +76,6 @@ def refuse_strange(state: ClusterState, seen: Observation, policy: Policy) -> De
 def _end(state: ClusterState, seen: Observation, reason: str, policy: Policy) -> Decision:
     if not is_writable(seen):
         return stop(state, seen, policy, reason)
-    held, actions = may_resume(state, seen), list[Action]([StopPostgres(StopMode.IMMEDIATE)])
-    if held is not None:
-        actions.append(NoteFenced(held.epoch))
-    return Decision(f"{reason}: stopping PostgreSQL", tuple(actions))
+    held = may_resume(state, seen)
+    fence = () if held is None else (NoteFenced(held.epoch),)
+    return Decision(f"{reason}: stopping PostgreSQL", (StopPostgres(StopMode.IMMEDIATE), *fence))

@@ -17,7 +17,6 @@ from appliance.ha.agent.site_forks import awaits_explanation, fork_loss
 from appliance.ha.agent.stop import stop
 from appliance.ha.agent.upstream import source
 from appliance.ha.model.actions import (
-    Action,
     Clone,
     Decision,
     ForgetIncarnation,
@@ -352,13 +351,12 @@ def start_standby(state: ClusterState, seen: Observation, policy: Policy) -> Dec
         return Decision("waiting for a quorum before starting PostgreSQL")
     if (waiting := _await_space(state, seen) or wait_after_failed_start(seen)) is not None:
         return waiting
-    held, actions = may_resume(state, seen), list[Action]()
-    if held is not None and held.opened:
-        actions.append(NoteFenced(held.epoch))
+    held = may_resume(state, seen)
+    fence = (NoteFenced(held.epoch),) if held is not None and held.opened else ()
     there = source(state, seen)
-    actions.append(StartStandby(there))
     return Decision(
-        f"starting as a standby of {there}" if there else "starting as a standby without an upstream", tuple(actions)
+        f"starting as a standby of {there}" if there else "starting as a standby without an upstream",
+        (*fence, StartStandby(there)),
     )
 
 

@@ -8,9 +8,6 @@ from appliance.cluster.records import ElectionFacts, OperationKind
 from appliance.cluster.state import ClusterState
 from appliance.cluster.values import Appointment, Position, Vote
 
-_SWITCHOVER, _FAILOVER, _REELECTION = "Planned switchover from", "Failover from", "Re-election of"
-_PROMOTION = "Promotion of the standby cluster to"
-
 
 class Loss(Enum):
     """What an election may lose."""
@@ -36,16 +33,19 @@ def summary(
     assert election is not None
     if state.last_primary is None:
         why = f" (site {state.site.term.cause})" if state.site is not None else ""
-        return f"{_PROMOTION} {winner.node}{why}, with the source's WAL up to {data_loss.shown(winner.position)}"
+        return (
+            f"Promotion of the standby cluster to {winner.node}{why},"
+            f" with the source's WAL up to {data_loss.shown(winner.position)}"
+        )
     possible = possible_loss(state, held, winner, votes)
     loss = _loss_in_words(possible, state, winner, votes, facts)
     if possible is Loss.UNACKNOWLEDGED and commit_wait_epoch != held.epoch:  # R5b
         loss += ", unless a cancel or a termination ended its wait for a standby"
     if winner.node == held.node:
-        return f"{_REELECTION} {held.node}: {election.reason}; {loss}"
+        return f"Re-election of {held.node}: {election.reason}; {loss}"
     if operation is None or operation.kind is not OperationKind.SWITCHOVER:
-        return f"{_FAILOVER} {held.node} to {winner.node}: {election.reason}; {loss}"
-    headline = f"{_SWITCHOVER} {held.node} to {winner.node}"
+        return f"Failover from {held.node} to {winner.node}: {election.reason}; {loss}"
+    headline = f"Planned switchover from {held.node} to {winner.node}"
     if held.ended is None or operation.target not in {"", winner.node}:
         return f"{headline}: {election.reason}; {loss}"
     return f"{headline} ({operation.reason}); {loss}" if operation.reason else f"{headline}; {loss}"
@@ -66,7 +66,9 @@ def possible_loss(state: ClusterState, held: Appointment, winner: Vote, votes: t
 
 
 def _loss_in_words(loss: Loss, state: ClusterState, winner: Vote, votes: tuple[Vote, ...], facts: ElectionFacts) -> str:
-    at_risk = f"commits after {data_loss.shown(winner.position)} may be lost{_known_gap(state, winner, votes)}"
+    gap_bytes = known_gap_bytes(state, winner, votes)
+    gap = f" (at least {gap_bytes} bytes of WAL)" if gap_bytes else ""
+    at_risk = f"commits after {data_loss.shown(winner.position)} may be lost{gap}"
     operation = state.running_operation()
     abandons_primary = operation is not None and operation.kind is OperationKind.FAILOVER and operation.source
     cut_short = (facts.stop.killed or abandons_primary) and not facts.is_complete_at(winner.position)
@@ -83,11 +85,6 @@ def _loss_in_words(loss: Loss, state: ClusterState, winner: Vote, votes: tuple[V
 def known_gap_bytes(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> int:
     known = elections.latest(state.last_known, *(vote.position for vote in votes)) or winner.position
     return data_loss.lacking(state.timelines, known, winner.position) or 0
-
-
-def _known_gap(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> str:
-    gap_bytes = known_gap_bytes(state, winner, votes)
-    return f" (at least {gap_bytes} bytes of WAL)" if gap_bytes else ""
 
 
 def tally(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]) -> str:

@@ -208,8 +208,9 @@ def appoint(now: Situation) -> Plan | None:
     wanted = wanted_next(state, now.policy, choice.node, staying, recovers=_is_recovery(state, choice, votes))
     timeline = free_timeline(state, now.reports)
     reason = with_kill(f"{summary}{notes}", previous, facts, choice)
-    result = (election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at)
-    command = AppointWithFacts(*result, facts)
+    command = AppointWithFacts(
+        election.number, choice.node, votes, timeline, wanted, reason, now.wall_time, now.wrote_at, facts
+    )
     return Plan(f"{summary}; election {election.number}: {outcome.tally(state, choice, votes)}{notes}", (command,))
 
 

@@ -65,7 +65,8 @@ def _problem(now: Situation, joint: Joint, link: str, theirs: Standing | None) -
 
 def _overdue(now: Situation, joint: Joint) -> str:
     """Limit the time for which clients wait."""
-    state, own, waited_s = now.state, joint.standing, _waited_s(now, joint)
+    state, own = now.state, joint.standing
+    waited_s = min(now.wall_s - joint.since_s, now.leader.leading_s)
     stalled_s = standstill_s(now, waited_s, (*state.members, *joint.links))
     if drains(state) and own.cleared < QUIET:
         late, what = waited_s > _DRAIN_LIMIT_S, "ended their sessions and prepared transactions"
@@ -81,7 +82,3 @@ def _overdue(now: Situation, joint: Joint) -> str:
             "a primary and current metadata; see `appliance citus status`",
         )
     return f"not all clusters have {what}" if late else ""
-
-
-def _waited_s(now: Situation, joint: Joint) -> float:
-    return min(now.wall_s - joint.since_s, now.leader.leading_s)

@@ -151,10 +151,9 @@ def former_slots(state: ClusterState) -> frozenset[str]:
 
 def _ours(state: ClusterState, policy: Policy) -> frozenset[str]:
     """Return the slots known to be managed: those of current and former members and configuration versions."""
-    former = former_slots(state)
     named = (
         *map(slot_name, (*state.members, *state.removed)),
-        *former,
+        *former_slots(state),
         *policy.slots,
         ARCHIVE_SLOT,
         SITE_SLOT,

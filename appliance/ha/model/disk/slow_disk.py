@@ -63,8 +63,12 @@ def why_slow(storage: StorageSeen | None) -> str:
 def _directories(storage: StorageSeen | None) -> dict[str, PlaceSeen]:
     if storage is None:
         return {}
-    found = {"the data directory": storage.data, "pg_wal": storage.wal, "the state directory": storage.state}
-    found["raft.dir"] = storage.journal
+    found = {
+        "the data directory": storage.data,
+        "pg_wal": storage.wal,
+        "the state directory": storage.state,
+        "raft.dir": storage.journal,
+    }
     if storage.other is not None:
         found[storage.other.path] = storage.other
     return {name: place for name, place in found.items() if place is not None}

@@ -7,7 +7,6 @@ the forms that every version knows: https://www.pgbouncer.org/config.html#hba-fi
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from ipaddress import ip_address, ip_network
-from types import MappingProxyType
 
 from appliance.frozen import frozen
 
@@ -17,7 +16,6 @@ _PASSWORD_METHODS = frozenset({_PASSWORD, "md5", "password", "trust"})
 _TYPES = {"host": "host", "hostssl": "hostssl", "hostnossl": "hostnossl", "hostnogssenc": "host"}
 _NEVER_MATCH = frozenset({"local", "hostgssenc"})
 _EVERYWHERE = ("0.0.0.0/0", "::/0")
-_NO_ALIASES: Mapping[str, str] = MappingProxyType({})
 _FIELD = re.compile(r"""(?:"[^"]*"|,\s*|[^\s"#])+|#.*""")
 _ITEM = re.compile(r"""(?:"[^"]*"|[^\s",])+""")
 _NAME = re.compile(r""""[^"/][^"]*"|[^"+@/][^"]*""")
@@ -45,7 +43,7 @@ def _lists(field: str, name: str) -> bool:
     return not {"all", name, f'"{name}"'}.isdisjoint(_ITEM.findall(field))
 
 
-def pooler_rules(hba: Sequence[str], aliases: Mapping[str, str] = _NO_ALIASES) -> PoolerRules:
+def pooler_rules(hba: Sequence[str], aliases: Mapping[str, str] = {}) -> PoolerRules:
     """Return the lines of PgBouncer's auth_hba_file. Without rules, every role can log in, as on PostgreSQL.
 
     `aliases` gives the database of each name that PgBouncer maps to another one.
