@@ -14,10 +14,6 @@ from appliance.postgres.util.errors import PostgresError, PostgresUnreachable, R
 S = TypeVar("S")
 
 
-def main(directory: Path) -> int:
-    return run_job(directory, decode, _perform)
-
-
 def run_job(directory: Path, read: Callable[[str], S], perform: Callable[[S, Progress], None]) -> int:
     spec_file = directory / SPEC_FILE
     spec = read(spec_file.read_text())
@@ -68,4 +64,4 @@ def _perform(spec: Spec, progress: Progress) -> None:
 
 
 if __name__ == "__main__":
-    exit_job(main(Path(sys.argv[1])))
+    exit_job(run_job(Path(sys.argv[1]), decode, _perform))

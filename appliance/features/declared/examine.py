@@ -67,7 +67,9 @@ def _examine_drops(
         return request, tuple(_nothing(path, "this is a standby cluster") for path in new)
     answer = _ask(cluster, state.primary, AskObjects(new))
     if answer.problem:
-        return request, _unverified(answer.problem)
+        hint = "try again later, or leave out the new absent entries"
+        detail = f"cannot identify the objects to drop: {answer.problem}; {hint}"
+        return request, (Check("declared.unverified", "", False, detail),)
     found = {each.path: each for each in answer.objects}
     checks = (
         Check("declared.drop", "", True, f"DROPS {'.'.join(path)}{found[path].description}")
@@ -77,11 +79,6 @@ def _examine_drops(
     )
     drops = (Drop(each.path, each.identity, state.config.version + 1) for each in answer.objects)
     return replace(request, drops=tuple(drops)), tuple(checks)
-
-
-def _unverified(why: str) -> tuple[Check, ...]:
-    detail = f"cannot identify the objects to drop: {why}; try again later, or leave out the new absent entries"
-    return (Check("declared.unverified", "", False, detail),)
 
 
 def _nothing(path: ObjectPath, why: str) -> Check:

@@ -70,7 +70,7 @@ class SqlConnection:
     def __init__(self, connection: pq.abc.PGconn, *, plain: bool = False) -> None:
         """`plain`: the server supports only the simple query protocol, so parameters are inlined as literals."""
         self._connection = connection
-        self._plain = plain
+        self.is_walsender = plain
         self._poll = select.poll()
         self._prepared: dict[str, bytes] = {}
 
@@ -105,10 +105,6 @@ class SqlConnection:
         return cls.connect(f"{conninfo} replication=database application_name='appliance reserve'", until_s, plain=True)
 
     @property
-    def is_walsender(self) -> bool:
-        return self._plain
-
-    @property
     def closed(self) -> bool:
         return self._connection.status == pq.ConnStatus.BAD
 
@@ -139,7 +135,7 @@ class SqlConnection:
     def send(self, sql: str, parameters: Sequence[str | None], until_s: Deadline) -> None:
         """Send a statement. Poll for the result with `answered`, and fetch it with `answer`."""
         with _Broken(self):
-            if self._plain:
+            if self.is_walsender:
                 self._connection.send_query(self._written(sql, parameters).encode(errors="surrogateescape"))
             else:
                 self._connection.send_query_params(sql.encode(errors="surrogateescape"), _encoded(parameters))
@@ -152,7 +148,7 @@ class SqlConnection:
 
     def ask_prepared(self, sql: str, parameters: Sequence[str | None], until_s: Deadline) -> list[Row]:
         """Run a statement like `ask`, but have PostgreSQL parse and plan it only once per connection."""
-        if self._plain:
+        if self.is_walsender:
             return self.ask(sql, parameters, until_s)
         if sql not in self._prepared:
             self._prepare(sql, f"appliance_{len(self._prepared)}".encode(), until_s)
@@ -250,10 +246,8 @@ class SqlConnection:
             self._connection.put_copy_data(message)
             self._connection.put_copy_end()
             self._flush(until_s)
-            while (size := self._connection.get_copy_data(1)[0]) >= 0:
-                if size == 0:
-                    self._wait(select.POLLIN, until_s)
-                    self._connection.consume_input()
+        for _ in self._copy_data(until_s):
+            pass
         self.answer(until_s)
 
     def begin_stream(self, command: str, until_s: Deadline) -> None:

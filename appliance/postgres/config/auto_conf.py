@@ -31,29 +31,23 @@ def clean_auto_conf(data_dir: Path, names: Collection[str]) -> dict[str, str]:
         return {}
     if not (data_dir / COPY).exists():
         write_atomically(data_dir / COPY, present)
-    cleaned = "".join(_cleaned(line, names) for line in re.split(r"(?<=\n)", present))
+    cleaned = "".join(OVERRULED + line if _sets(line, names) else line for line in re.split(r"(?<=\n)", present))
     return foreign if replace_content(data_dir / AUTO_CONF, present, cleaned) else {}
 
 
 def split_lines(text: str, names: Collection[str]) -> tuple[list[str], list[str]]:
     """Return the lines of a configuration file that set one of `names` (lower case), and all other lines."""
-    setting, others = list[str](), list[str]()
-    for line in text.split("\n"):
-        parameter = conf_setting(line)
-        if parameter is not None and parameter[0] in names:
-            setting.append(line)
-        else:
-            others.append(line)
-    return setting, others
+    lines = text.split("\n")
+    return [line for line in lines if _sets(line, names)], [line for line in lines if not _sets(line, names)]
 
 
 def _foreign(text: str, names: Collection[str]) -> dict[str, str]:
     return {name: value for name, value in conf_settings(text) if name in names}
 
 
-def _cleaned(line: str, names: Collection[str]) -> str:
+def _sets(line: str, names: Collection[str]) -> bool:
     parameter = conf_setting(line)
-    return f"{OVERRULED}{line}" if parameter and parameter[0] in names else line
+    return parameter is not None and parameter[0] in names
 
 
 def _read(data_dir: Path) -> str:

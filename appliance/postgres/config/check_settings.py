@@ -4,7 +4,7 @@ import json
 import os
 import re
 import shutil
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -118,12 +118,8 @@ def _tried(binaries: Binaries, data_dir: Path, settings: Settings) -> Iterator[s
         return
     answers = _ANSWER.findall(output)
     for section, lines, found in zip(("pg_hba", "pg_ident"), files.values(), answers, strict=False):
-        yield from _wrong(section, lines, json.loads(found))
-
-
-def _wrong(section: str, lines: Sequence[str], found: Iterable[tuple[int, str]]) -> Iterator[str]:
-    for number, why in found:
-        yield f"postgresql.{section}: {lines[number - 1]!r}: {why}"
+        for number, why in json.loads(found):
+            yield f"postgresql.{section}: {lines[number - 1]!r}: {why}"
 
 
 def _too_much_memory(parameters: Mapping[str, str], before: Settings | None) -> str | None:

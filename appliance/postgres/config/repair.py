@@ -34,7 +34,8 @@ class RefusedLine:
 
     @property
     def name(self) -> str:
-        return _name(self.text)
+        found = _NAME.match(self.text)
+        return found[1].lower() if found else ""
 
 
 def refused_line(binaries: Binaries, data_dir: Path) -> RefusedLine | None:
@@ -66,11 +67,6 @@ def _lines(files: Collection[Path], reason: str) -> Iterator[RefusedLine]:
     for file in files:
         for number, text in enumerate((read_text(file) or "").split("\n"), 1):
             yield RefusedLine(file, number, text, reason)
-
-
-def _name(line: str) -> str:
-    found = _NAME.match(line)
-    return found[1].lower() if found else ""
 
 
 def disable(line: RefusedLine) -> bool:

@@ -466,11 +466,8 @@ def _applications_hba(settings: Settings, network: str) -> Iterable[str]:
     """Return the lines for applications. A closed gate omits the operator's lines, which might fail to load."""
     if not settings.admits:
         return ("local all all reject", "host all all all reject")
-    return (*settings.peer_hba, *(settings.hba or _default_hba(network)))
-
-
-def _default_hba(network: str) -> list[str]:
-    return ["local all all scram-sha-256", f"{network} all all all scram-sha-256"]
+    defaults = ("local all all scram-sha-256", f"{network} all all all scram-sha-256")
+    return (*settings.peer_hba, *(settings.hba or defaults))
 
 
 def _own_ident() -> list[str]:

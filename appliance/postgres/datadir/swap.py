@@ -63,10 +63,9 @@ def check_place(data_dir: Path) -> None:
 def begin_copy(data_dir: Path, outside: Iterable[Path] = ()) -> Path:
     """Clean up an earlier attempt, record this copy's `outside` directories, and return the path for the copy."""
     check_place(data_dir)
-    growing = new_copy(data_dir)
     discard_attempt(data_dir)
     write_atomically(_outside(data_dir), json.dumps([str(path) for path in outside]))
-    return growing
+    return new_copy(data_dir)
 
 
 def has_attempt(data_dir: Path) -> bool:

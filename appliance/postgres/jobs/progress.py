@@ -80,12 +80,9 @@ class Progress:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self.directory = path.parent
         self._record = ProgressRecord()
         self._written_s = 0.0
-
-    @property
-    def directory(self) -> Path:
-        return self._path.parent
 
     def phase(self, name: str, done: int | None = None, total: int | None = None) -> None:
         self._write(replace(self._record, phase=name, done_bytes=done, total_bytes=total))

@@ -58,8 +58,7 @@ def read_source(conninfo: str) -> Source:
     """Treat a source that has lost a tablespace as unreachable: a copy or a rewind would spread that loss."""
     for (name,) in ask(conninfo, _EMPTY_TABLESPACES, limit_s=_ASK_LIMIT_S):
         raise PostgresUnreachable(f"tablespace {name} has no data on the source; mount its volume there")
-    values = {str(name): str(value) for name, value in ask(conninfo, _LAYOUT, limit_s=_ASK_LIMIT_S)}
-    values = _HIDDEN | values
+    values = _HIDDEN | {str(name): str(value) for name, value in ask(conninfo, _LAYOUT, limit_s=_ASK_LIMIT_S)}
     data_dir = Path(values["data_directory"])
     spaces = {oid: Path(place) for oid, place in values.items() if oid.isdecimal() and place != f"pg_tblspc/{oid}"}
     in_place = any(oid.isdecimal() and oid not in spaces for oid in values)

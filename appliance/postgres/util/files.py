@@ -28,8 +28,7 @@ def keep_reserve(directory: Path) -> None:
         path.write_bytes(os.urandom(_RESERVE_BYTES))  # random, so that the file system cannot compress it
         path.chmod(_mode(path))
     except OSError:
-        with suppress(OSError):
-            path.unlink()
+        _give_reserve_up(directory)
 
 
 def _give_reserve_up(directory: Path) -> bool:

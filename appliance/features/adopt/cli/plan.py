@@ -65,7 +65,7 @@ def _manager(source: str, value: str) -> Plain:
     if source == "debian":
         return Plain(debian_data_dir(value))
     path = Path(value).absolute()
-    if source != "patroni" and not host.present(path).exists():  # Patroni can run on its variables alone
+    if source != "patroni" and not host.existing(path):  # Patroni can run on its variables alone
         raise CommandError(Code.USAGE, f"--{source}: {path} does not exist")
     return Patroni(path) if source == "patroni" else {"repmgr": Repmgr, "pgdata": Plain}[source](path)
 

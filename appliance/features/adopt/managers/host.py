@@ -105,6 +105,10 @@ def present(path: Path) -> Path:
     return retired(path) if not path.exists() and retired(path).exists() else path
 
 
+def existing(path: Path) -> Path | None:
+    return present(path) if present(path).exists() else None
+
+
 def contains(data_dir: Path, name: str) -> bool:
     """Return whether the data directory exists and has that file."""
     with suppress(FileNotFoundError), as_owner(data_dir):

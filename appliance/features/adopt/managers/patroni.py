@@ -45,12 +45,12 @@ class Patroni(Plain):
     def __init__(self, file: Path, planned: Settings | None = None) -> None:
         """`planned` has what node.yml knows, under Patroni's keys. It replaces a stopped Patroni's variables."""
         self._file = file
-        in_file = patroni_files.read(host.present(file) if host.present(file).exists() else None, {})
+        in_file = patroni_files.read(host.existing(file), {})
         self._local: Settings = patroni_files.patched(planned or {}, in_file)
         self._planned_dir = Path(section(planned, "postgresql")["data_dir"]) if planned else None
         self._running: Running | None = None
         pid = self._listener()
-        if pid is None and not planned and not host.present(file).exists():
+        if pid is None and not planned and not host.existing(file):
             raise CommandError(Code.USAGE, f"--patroni: {file} does not exist")
         address = address_of(self._local)
         if address is None:
@@ -205,7 +205,7 @@ class Patroni(Plain):
 
     def release(self, record: Record, config_file: Path) -> None:
         pid = self._listener()
-        if host.present(self._file).exists():  # Patroni can run on its variables alone
+        if host.existing(self._file):  # Patroni can run on its variables alone
             record.retire(self._file)
         host.stop_daemon(record, pid, "patroni")
         super().release(record, config_file)

@@ -45,16 +45,16 @@ def find(file: Path, expected: Address | None, data_dir: Path | None = None) -> 
             own = cwd / arguments[0] if arguments else None
             uses_file = own is not None and own.resolve() == file.resolve()
             # The path of a Patroni in a container need not exist outside it.
-            has_file = own is not None and bool(_existing(own) or _existing(Path(f"/proc/{pid}/root{own}")))
+            has_file = own is not None and bool(host.existing(own) or host.existing(Path(f"/proc/{pid}/root{own}")))
             has_no_file = arguments is not None and not has_file
             is_expected = expected is not None and _is_among(expected, addresses)
-            is_wanted_without_file = expected is None and has_no_file and not _existing(file)
+            is_wanted_without_file = expected is None and has_no_file and not host.existing(file)
             if not (uses_file or is_expected or is_wanted_without_file):
                 continue
-            if not uses_file and own is not None and _existing(own):
+            if not uses_file and own is not None and host.existing(own):
                 raise CommandError(Code.USAGE, f"this Patroni was started with {own}; name that instead of {file}")
             variables = process.environ()
-            settings = patroni_files.read(None if has_no_file else _existing(file), variables)
+            settings = patroni_files.read(None if has_no_file else host.existing(file), variables)
             own_data_dir = cwd / str(section(settings, "postgresql").get("data_dir", ""))
             if data_dir is None or own_data_dir.resolve() == data_dir.resolve():
                 (with_file if uses_file else others).append(Running(pid, variables, settings))
@@ -63,10 +63,6 @@ def find(file: Path, expected: Address | None, data_dir: Path | None = None) -> 
         pids = ", ".join(str(each.pid) for each in found)
         raise CommandError(Code.USAGE, f"several Patronis match {file} (PIDs {pids}); give each a file of its own")
     return found[0] if found else None
-
-
-def _existing(path: Path) -> Path | None:
-    return host.present(path) if host.present(path).exists() else None
 
 
 def _listeners() -> dict[int, list[Address]]:
