@@ -4,9 +4,8 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 
 from appliance.cluster.declared.values import FLAGS, Database, Extension, ObjectPath, Role, Schema
-from appliance.features.declared.access import Access
 from appliance.features.declared.locales import Locale
-from appliance.features.declared.rules import UNFINISHED, Grant, Grants
+from appliance.features.declared.rules import UNFINISHED, Access, Grant, Grants
 from appliance.postgres.client.conninfo import HEALTH_CHECK
 from appliance.postgres.client.primary_session import PrimarySession
 from appliance.postgres.client.search_path import use_trusted_path

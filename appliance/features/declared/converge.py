@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from appliance.cluster.config import Policy
 from appliance.cluster.declared.policy import absent_paths
 from appliance.cluster.declared.values import GENERATED, NO_PASSWORD, Database, Drop, ObjectPath
-from appliance.features.declared import access, catalog, rules
+from appliance.features.declared import catalog, rules
 from appliance.features.declared.rules import Step
 from appliance.postgres.client.long_statement import ask_long
 from appliance.postgres.client.primary_session import PrimarySession, reason
@@ -118,7 +118,7 @@ class Round:
             self._settle(session, lambda: rules.setting_steps(roles, catalog.role_settings(session)))
         self._settle(session, lambda: rules.database_steps(databases, catalog.databases(session)))
         self._grant_access(session)
-        self.open_to_all = access.open_to_all(databases, catalog.access(session))
+        self.open_to_all = rules.open_to_all(databases, catalog.access(session))
         self._identify(session)
         for name, (found, _) in sorted(catalog.databases(session).items()):
             if name in databases and (databases[name].schemas or databases[name].extensions):
@@ -151,7 +151,7 @@ class Round:
         self._settle_access(session, others)
 
     def _settle_access(self, session: PrimarySession, databases: Mapping[str, Database]) -> None:
-        self._settle(session, lambda: access.access_steps(databases, catalog.access(session), self.policy.roles))
+        self._settle(session, lambda: rules.access_steps(databases, catalog.access(session), self.policy.roles))
 
     def _in_database(self, name: str, wanted: Database, owner: str) -> None:
         key, path = f"databases.{name}", ("databases", name)

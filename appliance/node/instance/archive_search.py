@@ -22,8 +22,7 @@ from appliance.postgres.datadir.control import read_control
 from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.parallel import in_order
-from appliance.postgres.wal.archive_listing import ArchiveListing
-from appliance.postgres.wal.archive_reader import Archive
+from appliance.postgres.wal.archive_reader import Archive, ArchiveListing
 from appliance.postgres.wal.search_limit import SearchLimit
 from appliance.postgres.wal.segment_check import DamagedSegmentError, check_for
 from appliance.postgres.wal.segments import segment_name

@@ -70,10 +70,9 @@ from appliance.postgres.config.settings import needed
 from appliance.postgres.datadir.control import ControlData
 from appliance.postgres.datadir.directory import Directory, beside, inspect, lives_in, postmaster_pid
 from appliance.postgres.util.process_io import was_killed
-from appliance.postgres.wal.records import comes_whole
 from appliance.postgres.wal.segments import end_of_wal, oldest_lsn, timeline_at
 from appliance.postgres.wal.timeline_history import read_history, without_empty
-from appliance.postgres.wal.wal_end import last_record, last_record_end
+from appliance.postgres.wal.wal_end import comes_whole, last_record, last_record_end
 
 OLDEST_HOLDS_S = 5.0
 

@@ -13,12 +13,14 @@ from appliance.node.instance.installation import Installation
 from appliance.node.runtime.clock import boottime_s
 from appliance.postgres.client.status_query import ServerStatus as Answer
 from appliance.postgres.config.include import check_not_being_written
-from appliance.postgres.config.override import SYNC_SET, UPSTREAM, write_override
 from appliance.postgres.config.pending_restart import awaits_restart
 from appliance.postgres.config.settings import (
+    SYNC_SET,
+    UPSTREAM,
     Settings,
     overruled,
     settings_differ,
+    write_override,
     write_settings,
 )
 from appliance.postgres.wal import archive

@@ -4,8 +4,10 @@ Not thread-safe. Every call has a timeout, so a hung server cannot block the cal
 """
 
 import struct
+import threading
 import time
 from collections.abc import Sequence
+from concurrent.futures import Future
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -17,7 +19,6 @@ from appliance.postgres.client import commit_probe
 from appliance.postgres.client.connection import ALL_TAKEN, Row, SqlConnection
 from appliance.postgres.client.conninfo import SESSION_DEFAULTS, keywords
 from appliance.postgres.client.session import open_session
-from appliance.postgres.client.slow_login import SlowLogin
 from appliance.postgres.client.status_query import (
     APPLICATIONS,
     LOOK,
@@ -74,6 +75,8 @@ _OTHER_DATABASE = (
     "SELECT datname FROM pg_database WHERE datallowconn AND datname NOT IN ('template1', $1)"
     " ORDER BY datistemplate, oid LIMIT 1"
 )
+
+_SLOW_LOGIN_LIMIT_S = 10.0
 
 
 class Monitor:
@@ -406,3 +409,47 @@ class _Checkpoint:
         if time.monotonic() > self._until_s:
             raise PostgresUnreachable("checkpoint", None, ["timed out"])
         return False
+
+
+class SlowLogin:
+    """Logs in beside the caller, for a server that needs longer for each login than the caller can wait.
+
+    At most one login is awaited. Used by one thread, which never waits here.
+    """
+
+    def __init__(self) -> None:
+        self._login: Future[SqlConnection | None] | None = None
+
+    def start(self, conninfo: str) -> None:
+        if self._login is not None:
+            return
+        login: Future[SqlConnection | None] = Future()
+        with suppress(RuntimeError):  # out of threads: the caller's own attempts go on
+            threading.Thread(target=_log_in, args=(conninfo, login), name="login", daemon=True).start()
+            self._login = login
+
+    def take(self) -> SqlConnection | None:
+        """Return the session if the login has succeeded."""
+        login = self._login
+        if login is None or not login.done():
+            return None
+        self._login = None
+        return login.result()
+
+    def abandon(self) -> None:
+        """Close the session, now or when the login ends."""
+        if self._login is not None:
+            self._login.add_done_callback(_close)
+            self._login = None
+
+
+def _log_in(conninfo: str, login: Future[SqlConnection | None]) -> None:
+    try:
+        login.set_result(open_session(conninfo, time.monotonic() + _SLOW_LOGIN_LIMIT_S))
+    except PostgresError:
+        login.set_result(None)
+
+
+def _close(login: Future[SqlConnection | None]) -> None:
+    if (wire := login.result()) is not None:
+        wire.close()

@@ -15,7 +15,7 @@ INCLUDE_FILE = "appliance.conf"
 REPLICATION_FILE = "pgsql_tmp.appliance.replication.conf"
 """The standby's identity and upstream. Backup tools skip this prefix, so a copy cannot pose as the member (R7b)."""
 OVERRIDE_FILE = "appliance_override.conf"
-"""In the state directory; see override.py."""
+"""In the state directory; see `write_override` in settings.py."""
 _INCLUDE_LINE = f"include '{INCLUDE_FILE}'"
 _REMARK = "# Settings of pg-appliance win over the lines above."
 WRITER_IDLE_S = 10.0

@@ -34,8 +34,15 @@ from appliance.postgres.datadir.swap import (
     surplus_copy,
     unmark_finished,
 )
-from appliance.postgres.jobs.copy_space import estimated_sizes, identify, needed_space, shortage, with_measured
-from appliance.postgres.jobs.copy_watch import CopyWatch, DiskFillingError
+from appliance.postgres.jobs.copy_space import (
+    CopyWatch,
+    DiskFillingError,
+    estimated_sizes,
+    identify,
+    needed_space,
+    shortage,
+    with_measured,
+)
 from appliance.postgres.jobs.flush import flush
 from appliance.postgres.jobs.page_headers import verify_pages
 from appliance.postgres.jobs.permission import await_permission

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import tempfile
 import time
 from array import array
 from collections.abc import Callable, Iterator
@@ -12,12 +13,13 @@ from threading import Event
 from appliance.cluster.lsn import format_lsn, parse_lsn
 from appliance.postgres.client.connection import ask, reusing_connections
 from appliance.postgres.config.auto_conf import clean_auto_conf
-from appliance.postgres.config.private_server import single_user
-from appliance.postgres.config.settings import CONTROLLED, STANDBY_SIGNAL, write_standby_signal
+from appliance.postgres.config.private_server import PrivateServer, abort, shut_down, single_user, wait_until
+from appliance.postgres.config.settings import CONTROLLED, STANDBY_SIGNAL, needed, write_standby_signal
 from appliance.postgres.datadir.control import ControlData, ControlState, read_control
 from appliance.postgres.datadir.directory import postmaster_pid, remove_stale_lock, rewind_mark
 from appliance.postgres.datadir.incarnation import write_incarnation
 from appliance.postgres.datadir.layout import inside, storage_links
+from appliance.postgres.datadir.logical_slots import logical_slots
 from appliance.postgres.datadir.parking import check_parkable, park, unpark
 from appliance.postgres.datadir.swap import strangers
 from appliance.postgres.jobs import diverged
@@ -30,8 +32,9 @@ from appliance.postgres.jobs.rewind_wal import SOURCE_LSN, Lineage, WalSelection
 from appliance.postgres.jobs.rewound_pages import Chunk, verify_rewound
 from appliance.postgres.jobs.source import Source, check_readable, read_source
 from appliance.postgres.jobs.specs import Rewind
-from appliance.postgres.jobs.standby_recovery import RECOVERY, finish_recovery
 from appliance.postgres.jobs.verify import verify_links
+from appliance.postgres.log.errors import last_words
+from appliance.postgres.util.binaries import Binaries
 from appliance.postgres.util.errors import PostgresError, PostgresUnreachable, RewindError
 from appliance.postgres.util.files import remove_durably, write_atomically
 from appliance.postgres.util.subprocesses import stream
@@ -74,6 +77,18 @@ _SOURCE_TROUBLE = (
     "terminating connection",
 )
 
+_RECOVERY = {"wal_keep_size": "1000000GB", "recovery_init_sync_method": "syncfs"}
+"""pg_rewind reads back to the last checkpoint before the fork, so recovery must remove no WAL."""
+_NO_UPSTREAM = "/dev/null/end-of-wal"
+"""A standby tries to connect only after it has replayed all of its own WAL, and then logs this name."""
+_CONSISTENT = "consistent recovery state reached"
+_STANDBY_RECOVERY = {
+    **_RECOVERY,
+    "primary_conninfo": f"host={_NO_UPSTREAM}",
+    "recovery_target_timeline": "current",
+    "wal_retrieve_retry_interval": "5s",
+}
+
 
 def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = lambda _: None) -> None:
     """Rewind the data directory, after crash recovery if it needs that. `finish` may change the result."""
@@ -83,7 +98,7 @@ def rewind(spec: Rewind, progress: Progress, finish: Callable[[Path], None] = la
     if control.state in {ControlState.IN_ARCHIVE_RECOVERY, ControlState.SHUT_DOWN_IN_RECOVERY}:
         read_source(spec.source_database)  # an attempt without a source must stay cheap
         progress.phase("finishing the standby's recovery")
-        finish_recovery(spec.binaries, data_dir, control)
+        _finish_recovery(spec.binaries, data_dir, control)
         control = read_control(spec.binaries, data_dir)
         if control.state is not ControlState.SHUT_DOWN_IN_RECOVERY:
             raise PostgresError(f"{data_dir} is {control.state} after its recovery as a standby")
@@ -206,12 +221,46 @@ def _with_archive(spec: Rewind, control: ControlData, progress: Progress, attemp
         count = min(2 * count, _FETCH_AHEAD_BYTES // size)
 
 
+def _finish_recovery(binaries: Binaries, data_dir: Path, control: ControlData) -> None:
+    """Make a stopped standby consistent before its rewind, without writing WAL (R15).
+
+    Replay after a rewind starts at the last common checkpoint, so every earlier change must be on disk. A standby that
+    was killed, or stopped early in the recovery that followed, lacks some. Single-user mode cannot replay them: it
+    writes a checkpoint record that the source never had, which pg_rewind may take for common history.
+
+    So run a standby that accepts no sessions and receives no WAL, and shut it down. A kill at any point is harmless.
+    """
+    write_standby_signal(data_dir)
+    settings = {name: str(least) for name, least in needed(control).items()} | _STANDBY_RECOVERY
+    # PostgreSQL 16 and newer refuse a logical slot without hot standby, which needs the primary's worker limit.
+    settings |= {"hot_standby": "on"} if logical_slots(data_dir) else {"max_worker_processes": "0"}
+    inherits = ["recovery_min_apply_delay"] if control.cleanly_shut_down else []
+    with tempfile.TemporaryDirectory() as private:
+        log = Path(private, "log")
+        process = PrivateServer(binaries, data_dir, log, Path(private), settings=settings, inherits=inherits).start()
+
+        def logged(text: str) -> bool:
+            return text.encode() in log.read_bytes()
+
+        def done() -> bool:
+            return logged(_NO_UPSTREAM) or (control.cleanly_shut_down and logged(_CONSISTENT))
+
+        try:
+            if wait_until(process, done, "recovery") and not logged(_CONSISTENT):
+                problem = "this standby lacks the WAL that makes it consistent, so it must be reinitialized"
+                raise RewindError(PostgresError(problem), needs_clone=True)
+            if not (done() and shut_down(process)):
+                raise PostgresError(f"the recovery before the rewind failed: {last_words(log)}")
+        finally:
+            abort(process)
+
+
 def _recover(spec: Rewind, data_dir: Path) -> None:
     """Run the crash recovery that pg_rewind would run itself, too late: the configuration may include parked files.
 
     It can take hours, so it runs with fsync and survives an interruption.
     """
-    argv = single_user(spec.binaries, data_dir, RECOVERY)
+    argv = single_user(spec.binaries, data_dir, _RECOVERY)
     was_standby = remove_durably(data_dir / STANDBY_SIGNAL)  # single-user mode does not support it
     try:
         stream([*argv, "template1"])
@@ -338,10 +387,10 @@ def _check_replay(spec: Rewind, data_dir: Path, fork_lsn: int, source_lsn: int, 
     size, timeline = control.wal_segment_bytes, control.newest_timeline
     lineage = Lineage(without_empty(read_history(wal_dir, timeline)), timeline, size)
     gaps = [n for n in range(start_lsn // size, -(-source_lsn // size)) if not (wal_dir / lineage.name(n)).exists()]
-    needed = [number for number in gaps if number <= max(gaps[0], fork_lsn // size)]
+    required = [number for number in gaps if number <= max(gaps[0], fork_lsn // size)]
     check = check_for(spec.binaries, data_dir, control)
     try:
-        if complete := all(fetch(spec.restore_command, check, lineage.name(number)) for number in needed):
+        if complete := all(fetch(spec.restore_command, check, lineage.name(number)) for number in required):
             verify_rewound(spec, copied, control, start_lsn)
     except PostgresError as error:
         raise RewindError(error, needs_clone=True) from error

@@ -8,9 +8,8 @@ from pathlib import Path
 from appliance.cluster.lsn import parse_lsn
 from appliance.cluster.redaction import hidden_message
 from appliance.frozen import frozen
-from appliance.postgres.log.entries import OUTPUT, Entry, entries
+from appliance.postgres.log.entries import ERRORS, OUTPUT, Entry, entries
 from appliance.postgres.log.files import collector_file, current_file, last_entries
-from appliance.postgres.log.prefix import ERRORS
 
 _TAIL_BYTES = 16384
 _LIMIT_CHARACTERS = 500

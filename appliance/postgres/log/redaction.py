@@ -11,8 +11,7 @@ from itertools import groupby
 
 from appliance.cluster.redaction import HIDDEN
 from appliance.frozen import frozen
-from appliance.postgres.log.entries import OUTPUT, entries
-from appliance.postgres.log.prefix import LABELS
+from appliance.postgres.log.entries import LABELS, OUTPUT, entries
 
 _QUOTES = "\"'`$«»\u2018-\u201f\u2039\u203a\u300c-\u300f\uff02"
 _TIME = re.compile(r"\d{4}-\d\d-\d\d [\d:.]+ [A-Z\d+-]{3,5}[ ,](\[\d+\] )?")

@@ -9,7 +9,7 @@ import shlex
 import struct
 import tempfile
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import closing
 from pathlib import Path
 from typing import Self, TypeVar
@@ -19,6 +19,7 @@ from appliance.cluster.lsn import format_lsn
 from appliance.frozen import frozen, replace
 from appliance.postgres.util.errors import PostgresError
 from appliance.postgres.util.parallel import in_order
+from appliance.postgres.util.subprocesses import run
 from appliance.postgres.util.user_scripts import ProgramResult, run_program
 from appliance.postgres.wal.search_limit import SearchLimit
 from appliance.postgres.wal.segment_check import SegmentCheck
@@ -45,6 +46,9 @@ _FIRST_PAGE = struct.Struct("=8xQ20xI")
 
 Item = TypeVar("Item")
 Value = TypeVar("Value")
+
+_ARCHIVE_ID = re.compile(r"[0-9.]+-([0-9]+)")
+_STORED = re.compile(r"([0-9A-F]{24}(?:\.partial)?)-[0-9a-f]{40}(?:\.\w+)?")
 
 
 def run_command(command: str, directory: Path, name: str, path: str, limit: SearchLimit | None = None) -> ProgramResult:
@@ -279,3 +283,37 @@ def has_records_after(wal: bytes, lsn: int) -> bool:
         if not continues and (left or any(rest)):
             return True
     return False
+
+
+class ArchiveListing:
+    """Answers from pgBackRest's listings whether a WAL file is archived. One request covers 256 segments.
+
+    Each folder is listed once. `has` raises PostgresError.
+    """
+
+    def __init__(self, repo_ls: Sequence[str], stanza: str, limit: SearchLimit) -> None:
+        self._limit = limit
+        self._repo_ls = repo_ls
+        self._stanza = stanza
+        self._listed: dict[str, frozenset[str]] = {}
+
+    def has(self, name: str) -> bool:
+        stanza = f"archive/{self._stanza}"
+        ids = {int(found[1]): each for each in self._names(stanza) if (found := _ARCHIVE_ID.fullmatch(each))}
+        if not ids:
+            return False
+        archive = f"{stanza}/{ids[max(ids)]}"
+        if name.endswith(".history"):
+            return name in self._names(archive)
+        return name[:16] in self._names(archive) and name in self._names(f"{archive}/{name[:16]}")
+
+    def _names(self, folder: str) -> frozenset[str]:
+        if folder not in self._listed:
+            limit_s = self._limit.left_s()
+            try:
+                names = run([*self._repo_ls, folder], limit_s=limit_s).split()
+            except PostgresError:  # its text may have secrets
+                self._limit.left_s()  # name the limit, if that has ended the command
+                raise PostgresError(f"pgbackrest repo-ls cannot list {folder}") from None
+            self._listed[folder] = frozenset(found[1] if (found := _STORED.fullmatch(each)) else each for each in names)
+        return self._listed[folder]

@@ -14,10 +14,9 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import say
 from appliance.cluster.addresses import split_address
 from appliance.features.adopt.managers import host, repmgr_config
-from appliance.features.adopt.managers.conf_file import read_settings
 from appliance.features.adopt.managers.host import Record
 from appliance.features.adopt.managers.plain import Described, Plain, Return, start_daemon
-from appliance.features.adopt.managers.repmgr_config import Registered
+from appliance.features.adopt.managers.repmgr_config import Registered, read_settings
 from appliance.features.adopt.server import Server, local_conninfo
 from appliance.frozen import replace
 from appliance.postgres.client.connection import Row, ask

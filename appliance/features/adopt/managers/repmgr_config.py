@@ -1,8 +1,13 @@
-"""Translate repmgr's settings and its table of nodes."""
+"""Read repmgr.conf, which has the syntax of postgresql.conf. Translate its settings and repmgr's table of nodes."""
 
 import re
 from collections.abc import Mapping
+from pathlib import Path
 from typing import NamedTuple
+
+from appliance.cli.term.exits import Code, CommandError
+from appliance.cluster.pg_syntax import conf_settings
+from appliance.input import InputError, decode, read_file
 
 _READ = {"node_id", "node_name", "conninfo", "data_directory", "pg_bindir", "repmgr_bindir"}
 _READ |= {"priority", "failover", "location"}
@@ -15,6 +20,8 @@ _WHY = {
     "promote_command": "move its other work to postgresql.pre_promote or postgresql.callbacks",
     "follow_command": "move its other work to postgresql.callbacks",
 }
+
+_INCLUDE_DEPTH = 10
 
 
 class Registered(NamedTuple):
@@ -59,3 +66,31 @@ def not_kept(settings: Mapping[str, str], nodes: Mapping[str, Registered]) -> di
     if len({node.location for node in nodes.values()}) > 1:
         reasons["location"] = "a majority of the nodes can fail over to any location; see the tag zone"
     return reasons
+
+
+def read_settings(file: Path, depth: int = 0) -> dict[str, str]:
+    """Return the last value of each setting, with included files in place. Fail with exit code 2."""
+    if depth > _INCLUDE_DEPTH:
+        raise CommandError(Code.USAGE, f"{file}: the includes are nested too deeply; does it include itself?")
+    try:
+        text = decode(read_file(file))
+    except InputError as error:
+        raise CommandError(Code.USAGE, f"{file}: {error}") from None
+    except OSError as error:
+        if not depth:
+            raise
+        raise CommandError(Code.USAGE, f"cannot read the included file {file}: {error.strerror}") from None
+    settings: dict[str, str] = {}
+    for name, value in conf_settings(text):
+        if name in {"include", "include_if_exists", "include_dir"}:
+            for included in _included(name, file.parent / value):
+                settings |= read_settings(included, depth + 1)
+        else:
+            settings[name] = value
+    return settings
+
+
+def _included(directive: str, path: Path) -> list[Path]:
+    if directive == "include_dir" and path.is_dir():
+        return sorted(file for file in path.glob("[!.]*.conf") if not file.is_dir())
+    return [path] if directive != "include_if_exists" or path.exists() else []

@@ -12,8 +12,7 @@ from appliance.config.errors import ConfigProblem
 from appliance.config.model import NodeConfig
 from appliance.features.adopt import environment, mapping
 from appliance.features.adopt.managers import patroni_config, repmgr_config
-from appliance.features.adopt.managers.conf_file import read_settings
-from appliance.features.adopt.managers.repmgr_config import Registered
+from appliance.features.adopt.managers.repmgr_config import Registered, read_settings
 from appliance.features.adopt.parameters import FileEntry, Parameter, in_force, unapplied
 from appliance.features.adopt.runtime.losses import losses, pending
 from appliance.frozen import replace

@@ -2,7 +2,7 @@
 
 import pytest
 
-from appliance.postgres.jobs.copy_watch import CopyWatch, DiskFillingError
+from appliance.postgres.jobs.copy_space import CopyWatch, DiskFillingError
 from appliance.postgres.util import disk_space
 from appliance.postgres.util.errors import PostgresError
 

@@ -4,7 +4,7 @@ import struct
 
 import pytest
 
-from appliance.postgres.wal.records import comes_whole
+from appliance.postgres.wal.wal_end import comes_whole
 from tests.unit.postgres.wal.test_segments import BEGIN, MB, PAGE, written
 
 HEADER, FIRST_HEADER = 24, 40
