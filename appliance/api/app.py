@@ -1,21 +1,24 @@
-"""The FastAPI application behind the middleware: `/api/v1` and its schema at `/openapi.json`."""
+"""The FastAPI application behind the middleware: `/api/v1` and its schema at `/openapi.json`.
+
+It answers every error with a problem document.
+"""
 
 import asyncio
+from collections.abc import Sequence
 from typing import Any
 
 from fastapi import APIRouter, FastAPI, Request
 from fastapi.exceptions import RequestValidationError
 from fastapi.openapi.utils import get_openapi
 from starlette.exceptions import HTTPException
-from starlette.responses import JSONResponse
+from starlette.responses import JSONResponse, Response
 from starlette.types import Receive, Scope, Send
 
 from appliance import __version__
-from appliance.api.http import problem
 from appliance.api.http.dispatcher import Dispatcher
-from appliance.api.http.problem import ProblemError
+from appliance.api.http.problem import MEDIA_TYPE, Mistake, ProblemError, problem, respond
 from appliance.api.page import feed
-from appliance.api.v1 import audit, cluster, docs, errors, local_servers, maintenance, operations, reads, tokens
+from appliance.api.v1 import audit, cluster, docs, local_servers, maintenance, operations, reads, tokens
 from appliance.features.declaration import Feature
 from appliance.features.registry import FEATURES
 from appliance.status.features import FeatureCalls
@@ -39,7 +42,7 @@ class _FeatureRoutes:
             await self._app.router(scope, receive, send)
         elif names := ", ".join(feature.name for feature in self._missing):
             detail = f"{scope['path']} is unknown, or belongs to a feature that cannot be loaded: {names}"
-            raise ProblemError(problem.problem(503, "feature.failed", detail, hint="see `appliance status`"))
+            raise ProblemError(problem(503, "feature.failed", detail, hint="see `appliance status`"))
         else:
             raise HTTPException(404)
 
@@ -72,7 +75,7 @@ class _App(FastAPI):
             for method in path.values():
                 for status, response in method["responses"].items():
                     if status >= "400":
-                        response["content"] = {problem.MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/Problem"}}}
+                        response["content"] = {MEDIA_TYPE: {"schema": {"$ref": "#/components/schemas/Problem"}}}
         for name in ("HTTPValidationError", "ValidationError"):
             schema["components"]["schemas"].pop(name, None)
         self.openapi_schema = schema if all(routers) else None
@@ -86,10 +89,10 @@ def create(dispatcher: Dispatcher) -> FastAPI:
         openapi_url=None,
         redirect_slashes=False,
         exception_handlers={
-            ProblemError: errors.on_problem,
-            RequestValidationError: errors.on_invalid,
-            HTTPException: errors.on_http_error,
-            Exception: errors.on_bug,
+            ProblemError: _on_problem,
+            RequestValidationError: _on_invalid,
+            HTTPException: _on_http_error,
+            Exception: _on_bug,
         },
     )
     app.state.dispatcher = dispatcher
@@ -105,3 +108,35 @@ def create(dispatcher: Dispatcher) -> FastAPI:
 
     app.add_route("/openapi.json", schema)
     return app
+
+
+async def _on_problem(_request: Request, error: Exception) -> Response:
+    assert isinstance(error, ProblemError)
+    return respond(error.problem, error.headers)
+
+
+async def _on_invalid(_request: Request, error: Exception) -> Response:
+    assert isinstance(error, RequestValidationError)
+    mistakes = [Mistake(_place(found["loc"]), str(found["msg"])) for found in error.errors()]
+    detail = "; ".join(f"{m.field}: {m.message}" for m in mistakes)
+    return respond(problem(422, "request.invalid", detail, errors=mistakes))
+
+
+def _place(location: Sequence[object]) -> str:
+    """Name a location: `to` for a body field, `body` for the whole body, `query dry_run` for a parameter."""
+    first, *rest = map(str, location)
+    name = ".".join(rest)
+    return name or first if first == "body" else f"{first} {name}"
+
+
+async def _on_http_error(request: Request, error: Exception) -> Response:
+    assert isinstance(error, HTTPException)
+    code = {404: "path.unknown", 405: "method.unknown"}.get(error.status_code, f"http.{error.status_code}")
+    detail = f"{request.method} {request.url.path}: {error.detail}"
+    return respond(problem(error.status_code, code, detail), error.headers)
+
+
+async def _on_bug(request: Request, error: Exception) -> Response:
+    detail = f"{request.method} {request.url.path}: {type(error).__name__}; see the node's log for details"
+    # The server closes the connection after an unhandled error. Announce that, or the client would reuse it.
+    return respond(problem(500, "internal", detail), {"connection": "close"})

@@ -33,7 +33,8 @@ _CORE: Mapping[str, Mapping[str, Reference]] = {
     "Diagnosis": _functions("cluster", "doctor", "explain", "history", "events", "version")
     | _functions("tools", "logs", "check", "report"),
     "Maintenance": _functions("cluster", "maintenance", "pause", "resume")
-    | _groups("members", "operations", "schedule")
+    | _groups("members", "operations")
+    | _functions("operations", "schedule")
     | _functions("upkeep", "upgrade"),
     "Backup and recovery": _functions("cluster", "failover", "reinit") | _groups("raft"),
     "Setup": _groups("demo")

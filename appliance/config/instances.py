@@ -1,4 +1,4 @@
-"""The nodes of several clusters on one host: their units, files and users.
+"""The units, default paths and users of a host's nodes. A host has one node for each of its clusters.
 
 Every command imports this module, so it must import nothing slow.
 """
@@ -8,14 +8,17 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from appliance.config.paths import DEFAULT_STATE_DIR
-
 ETC = Path("/etc")
 DEFAULT = "default"
 """Stands for the node of appliance.service, whose unit and paths have no name in them."""
 USER_PREFIX = "postgres-"
 NAME = re.compile(r"[a-z][a-z0-9_-]{0,22}")
 """With USER_PREFIX, it fits the 32 characters of a user name."""
+DEFAULT_STATE_DIR = Path("/var/lib/appliance")
+SOCKET = "run/api.sock"
+"""Relative to the state directory."""
+SERVER_TLS = "server-tls"
+SERVER_CA = f"{SERVER_TLS}/ca.crt"
 
 
 class Instance(NamedTuple):

@@ -17,30 +17,29 @@ from appliance.cluster.addresses import is_loopback, join_address, split_address
 from appliance.cluster.config import PARAMETER_SECTIONS, Policy, read_policy
 from appliance.cluster.config_parsers import ConfigError
 from appliance.cluster.values import NodeRole
-from appliance.config.adopt import AdoptSection
 from appliance.config.backup import BackupSection
 from appliance.config.errors import ConfigProblem, problems_of
-from appliance.config.http import HttpSection
+from appliance.config.instances import DEFAULT_STATE_DIR, SOCKET
 from appliance.config.parsers import WILDCARDS, AbsolutePath, NodeName, Reachable
-from appliance.config.paths import DEFAULT_STATE_DIR, SOCKET
 from appliance.config.patroni import without_patroni_keys
 from appliance.config.section import Section
 from appliance.config.sections import (
     NO_WEBHOOKS,
+    AdoptSection,
     BootstrapSection,
+    HttpSection,
     InitdbSection,
     LogSection,
     PgbouncerSection,
     PostgresqlSection,
     RaftSection,
+    SourceLoginSection,
     VipSection,
     WatchdogSection,
     WebhooksSection,
 )
-from appliance.config.server_tls import ServerFiles, server_files
-from appliance.config.source_login import SourceLoginSection
 from appliance.config.tags import TagsSection, contradictions, overruled
-from appliance.config.tls import TlsSection
+from appliance.config.tls import ServerFiles, TlsSection, server_files
 from appliance.ha.model.host_setup import HostSetup
 from appliance.input import InputError, read_file, read_yaml
 from appliance.postgres.config.unix_socket import PATH_LIMIT_BYTES

@@ -2,12 +2,14 @@
 
 import re
 from collections.abc import Mapping
+from ipaddress import ip_network
 from pathlib import Path
-from typing import Literal
+from typing import Annotated, Literal
 
-from pydantic import Field, StrictBool, field_validator, model_validator
+from pydantic import AfterValidator, Field, StrictBool, field_validator, model_validator
 
 from appliance.cluster import config_input, spelling
+from appliance.cluster.addresses import is_host
 from appliance.cluster.config_parsers import parameters, program_options
 from appliance.config.parsers import (
     AbsolutePath,
@@ -36,6 +38,7 @@ _INITDB_OWN = {
     "pgdata": "use postgresql.data_dir",
     "waldir": "use postgresql.wal_dir",
 }
+_Role = Annotated[str, Field(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.@$-]{0,62}$")]
 
 
 class RaftSection(Section):
@@ -44,6 +47,39 @@ class RaftSection(Section):
     dir: AbsolutePath = Field(description="an absolute path")
     election_timeout: ElectionTimeout = Field((0.5, 1.0), description="two durations, like [500ms, 1s]")
     """seconds: shortest and longest time without a Raft leader before this node starts a Raft election"""
+
+
+def _allowed(entry: str) -> str:
+    """Accept an address, a network or a host name."""
+    try:
+        ip_network(entry, strict=False)
+    except ValueError:
+        if not is_host(entry):
+            raise ValueError(
+                f"{entry!r} is not an address, a network or a host name; write for example 10.0.0.5, 10.0.0.0/24 or"
+                " admin.example.com, without a port"
+            ) from None
+    return entry
+
+
+class HttpSection(Section):
+    listen: Listen = Field("0.0.0.0:8008", description="host:port")
+    advertise: Reachable | None = Field(None, description="host:port at which clients and other nodes reach the API")
+    socket: AbsolutePath = Field(description="an absolute path")
+    token_file: AbsolutePath = Field(description="an absolute path")
+    tls: StrictBool = Field(False, description="true or false, without quotes")
+    client_certificates: StrictBool = Field(True, description="true, or false to ask clients for none")
+    open: Literal["all", "monitoring", "health", "none"] = Field(
+        "monitoring", description="all, monitoring, health or none"
+    )
+    rate_limit: int = Field(
+        200, strict=True, ge=0, description="requests per second from one address, or 0 for no limit"
+    )
+    queries: AbsolutePath | None = Field(None, description="an absolute path, like /etc/appliance/queries.yml")
+    allowlist: tuple[Annotated[str, AfterValidator(_allowed)], ...] = Field(
+        (), description="a list of addresses, networks and host names"
+    )
+    allowlist_include_members: StrictBool = Field(False, description="true or false")
 
 
 class CallbacksSection(Section):
@@ -196,6 +232,25 @@ class BootstrapSection(Section):
     post_bootstrap: Program | None = Field(None, description="a command line that starts with an absolute path")
     tune: StrictBool = Field(default=False, description="true or false")
     instances: int = Field(1, ge=1, strict=True, description="a number of PostgreSQL servers, like 2")
+
+
+class AdoptSection(Section):
+    """Written by `appliance adopt plan`."""
+
+    source: Literal["patroni", "repmgr", "debian", "pgdata"] = Field(
+        alias="from", description="patroni, repmgr, debian or pgdata"
+    )
+    file: AbsolutePath | None = Field(None, description="the absolute path of the old manager's configuration")
+    not_kept: Mapping[str, str] = Field({}, description="settings of the old manager, each with a reason")
+
+
+class SourceLoginSection(Section):
+    """The roles with which a standby cluster logs in to its source. They stay out of the Raft log."""
+
+    user: _Role = Field(description="the name of a role of the source with REPLICATION")
+    rewind_user: _Role | None = Field(None, description="the name of a role of the source that may run pg_rewind")
+    passfile: AbsolutePath = Field(description="the absolute path of a password file like .pgpass, with mode 0600")
+    ca: AbsolutePath | None = Field(None, description="the absolute path of the source's CA certificate")
 
 
 class WebhooksSection(Section):

@@ -12,8 +12,6 @@ from appliance.config.errors import problems_of
 from appliance.config.parsers import ApplyDelay, NodeName, Priority, TagValue, Zone
 from appliance.config.section import AS_STORED, Section, respelled
 
-__all__ = ["Section", "TagsSection", "contradictions", "overruled", "problem_of", "typed"]
-
 LIMIT_BYTES = 16 << 10
 """For all tags of a member together. They are part of every answer to a health check."""
 

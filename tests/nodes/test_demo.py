@@ -15,7 +15,7 @@ import psycopg
 import pytest
 
 from appliance.cli.client.demo_layout import PREFERRED
-from appliance.cli.demo.backups import obstacle
+from appliance.cli.demo.machine import backup_obstacle
 from appliance.cli.demo.ports import Ports
 from appliance.postgres.config.modules import VARIABLE
 from tests.harness.processes import alive
@@ -104,7 +104,7 @@ def test_a_demo_from_up_to_down(directory, somewhere, beside, speed):
     up = appliance("demo", "up", "--dir", directory, "--detach", cwd=somewhere)
     assert up.returncode == 0, up.stderr
     assert "DSN     postgresql://app:" in up.stdout
-    assert ("backups off: " if obstacle() else f"backups on, in {directory}/repository;") in up.stdout
+    assert ("backups off: " if backup_obstacle() else f"backups on, in {directory}/repository;") in up.stdout
     assert "no backup that can be restored" not in up.stderr + appliance("status", "--config", directory).stdout
 
     again = appliance("demo", "up", "--dir", directory)

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from appliance.cli.demo.backups import obstacle
+from appliance.cli.demo.machine import backup_obstacle
 from tests.manual.blocks import CLIENT, PAGES
 from tests.manual.tutorials import follow
 
@@ -17,7 +17,7 @@ def words(text):
 
 
 def run(name):
-    if reason := obstacle():
+    if reason := backup_obstacle():
         pytest.skip(reason)
     return checked_output(follow(PAGES[name])[1], has_client=CLIENT in PAGES[name].read_text())
 

@@ -5,7 +5,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from appliance.cli.demo.backups import obstacle
+from appliance.cli.demo.machine import backup_obstacle
 from tests.harness.backups import LIMIT_S, backups, run, settled, stored, switch_wal, up, with_backups
 from tests.harness.cluster import Cluster
 from tests.ui.browser import PHONE, held, looked_at, says
@@ -28,7 +28,7 @@ def lose_a_segment(cluster, primary, repository):
 
 @pytest.mark.timeout(600)
 def test_the_timeline_shows_backups_a_gap_a_drill_and_a_restore(visit):
-    if reason := obstacle():
+    if reason := backup_obstacle():
         pytest.skip(reason)
     with Cluster(3) as cluster:
         repository = with_backups(cluster)

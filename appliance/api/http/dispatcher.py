@@ -5,14 +5,14 @@ This module makes no decisions and never retries a request: an unknown outcome i
 
 import asyncio
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from concurrent.futures import TimeoutError as FutureTimeoutError
 from threading import Thread
 from typing import TypeVar
 
-from appliance.api.http.placeholders import with_real_values, without_real_values
 from appliance.cluster.receipts import is_known
-from appliance.cluster.records import Operation, Right
+from appliance.cluster.records import Config, Operation, Right
+from appliance.cluster.redaction import HIDDEN, hidden_message, hidden_values, restored
 from appliance.frozen import replace
 from appliance.ha.leader.operations import spec_of
 from appliance.ha.leader.operator_request import InviteRequest, OperatorAnswer, OperatorRequest
@@ -85,11 +85,12 @@ class Dispatcher:
         return is_known(self.gateway.published().state, key)
 
     async def _forward_with_secrets(self, request: OperatorRequest) -> OperatorAnswer:
+        """Let a client change a configuration that it has read with hidden values, without losing or learning them."""
         if not isinstance(request.wish, Configure):
             return await self._forward(request)
         held = self.gateway.published().state.config
-        answer = await self._forward(replace(request, wish=with_real_values(request.wish, held)))
-        return answer if request.right.includes(Right.ADMIN) else without_real_values(answer, held.document)
+        answer = await self._forward(replace(request, wish=_with_real_values(request.wish, held)))
+        return answer if request.right.includes(Right.ADMIN) else _without_real_values(answer, held.document)
 
     async def _forward(self, request: OperatorRequest | InviteRequest) -> OperatorAnswer:
         if self._in_flight >= REQUESTS_LIMIT:
@@ -186,3 +187,24 @@ def _submit(gateway: Gateway, request: OperatorRequest | InviteRequest) -> Opera
 def _no_answer(request: OperatorRequest | InviteRequest) -> OperatorAnswer:
     message = f"no response from the Raft leader within {_limit_s(request):g} s"
     return OperatorAnswer("unknown", request.id, "outcome.unknown", message)
+
+
+def _with_real_values(wish: Configure, held: Config) -> Configure:
+    """Fill in the placeholders from `held`, and require that version, so that no newer secret is overwritten."""
+    patch = restored(wish.patch, held.document)
+    if patch == wish.patch or wish.version not in {None, held.version}:
+        return wish
+    return replace(wish, patch=patch, version=held.version)
+
+
+def _without_real_values(answer: OperatorAnswer, document: Mapping[str, object]) -> OperatorAnswer:
+    """Hide the secrets of `document` that a refusal quotes."""
+    quoted = [form for value in hidden_values(document) for form in (repr(value), f'"{value}"')]
+
+    def hidden(text: str) -> str:
+        for form in quoted:
+            text = text.replace(form, HIDDEN)
+        return hidden_message(text)
+
+    checks = tuple(replace(check, detail=hidden(check.detail)) for check in answer.checks)
+    return replace(answer, message=hidden(answer.message), hint=hidden(answer.hint), checks=checks)

@@ -5,10 +5,9 @@ A pure function of the status snapshot. The wording may change; programs should 
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 
-from appliance.api.page.members import MemberShown, members_shown
+from appliance.api.page.members import MemberShown, StandbyShown, members_shown, standby_shown
 from appliance.api.page.panels import ActivityPanel, BackupsShown, CitusShown
 from appliance.api.page.sites import SitesShown, sites_shown
-from appliance.api.page.standby import StandbyShown, standby_shown
 from appliance.api.page.zones import ZonesShown, zones_shown
 from appliance.cluster.dsn import CLIENT_PATIENCE, dsn
 from appliance.cluster.json_values import to_json

@@ -32,6 +32,7 @@ AWAKE_LIMIT_S = 1.0
 
 Document = Mapping[str, Any]
 Method = Literal["POST", "PUT", "PATCH", "DELETE"]
+Subject = Literal["cluster", "application"]
 
 
 @frozen
@@ -305,3 +306,28 @@ def leader_of(view: Document) -> str | None:
 def cluster_problems(view: Document) -> list[Document]:
     """Return the findings without those about the application, for which no operation waits."""
     return [problem for problem in view["problems"] if not problem.get("application")]
+
+
+def problems_of(view: Document, subject: Subject) -> list[Document]:
+    """A stale view puts both subjects in doubt."""
+    wanted = subject == "application"
+    return [each for each in view["problems"] if each["application"] == wanted or each["severity"] == "stale"]
+
+
+def application_headline(view: Document) -> str:
+    """Return a text such as `application blocked; cluster healthy`; empty unless the application has a problem."""
+    return str(view["headline"]) if view["application_health"] in {"degraded", "critical"} else ""
+
+
+def narrowed(view: Document, subject: Subject | None) -> Document:
+    """Return the view with the verdict and the problems of one subject. That verdict can be `unknown`."""
+    if subject is None:
+        return view
+    verdict = view[f"{subject}_health"]
+    if subject == "application" and (verdict == "stale" or not view["quorum"]):
+        verdict = "unknown"  # the lost quorum is an alarm of the cluster
+    return {**view, "verdict": verdict, "problems": problems_of(view, subject)}
+
+
+def why_unknown(view: Document) -> str:
+    return str(view["application_unknown"] or f"the status of {view['node']} is stale")

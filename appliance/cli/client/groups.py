@@ -12,7 +12,7 @@ from appliance.cli.client import contexts
 from appliance.cli.client.api import Client, Document
 from appliance.cli.client.target import GROUP, Endpoint, Target, context_target, demo_target, named_target
 from appliance.cli.term.exits import Code, CommandError
-from appliance.config.paths import SERVER_CA
+from appliance.config.instances import SERVER_CA
 from appliance.frozen import replace
 
 _WITHOUT_GROUP = {

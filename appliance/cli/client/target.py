@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import urlsplit
 
 from appliance.cli.term.exits import Code, CommandError
-from appliance.config.instances import installed, instance_of
-from appliance.config.paths import DEFAULT_STATE_DIR, SERVER_CA, SOCKET
+from appliance.config.instances import DEFAULT_STATE_DIR, SERVER_CA, SOCKET, installed, instance_of
 from appliance.frozen import frozen
 from appliance.input import InputError, read_file, read_secret, read_yaml
 

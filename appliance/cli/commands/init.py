@@ -7,8 +7,7 @@ from typing import Annotated
 
 import typer
 
-from appliance.config.instances import instance_of
-from appliance.config.paths import DEFAULT_STATE_DIR
+from appliance.config.instances import DEFAULT_STATE_DIR, instance_of
 
 
 class KeyHolders(StrEnum):

@@ -1,4 +1,4 @@
-"""The `appliance operations` commands, which track requested operations such as switchovers and restarts."""
+"""The `appliance operations` and `appliance schedule` commands, which track switchovers, restarts and the like."""
 
 from typing import Annotated
 
@@ -8,6 +8,7 @@ from appliance.cli.options import Output, RunOptions, run_options, timeout_of
 from appliance.cli.term.output import Format
 
 app = typer.Typer(help="Track or cancel operations, such as switchovers.", no_args_is_help=True)
+schedule = typer.Typer(help="List or cancel scheduled switchovers and restarts.", no_args_is_help=True)
 
 
 @app.command("list")
@@ -68,6 +69,28 @@ def cancel(
 
     No further steps are started. A switchover that has already stopped the primary runs to completion.
     """
+    from appliance.cli.handlers import history, restart
+
+    return restart.cancel(history.operation_id(operation), manner)
+
+
+@schedule.command("list")
+def list_scheduled(output: Output = Format.TABLE) -> int:
+    """List the operations scheduled with --at, earliest first."""
+    from appliance.cli.handlers import history
+
+    return history.scheduled(output)
+
+
+@schedule.command("cancel")
+@run_options()
+def cancel_scheduled(
+    manner: RunOptions,
+    operation: Annotated[
+        str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance schedule list`.")
+    ],
+) -> int:
+    """Cancel a scheduled operation."""
     from appliance.cli.handlers import history, restart
 
     return restart.cancel(history.operation_id(operation), manner)

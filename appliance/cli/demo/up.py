@@ -22,9 +22,7 @@ from appliance.cli.client.demo_layout import (
     plan,
     supervisor_log,
 )
-from appliance.cli.demo.backups import obstacle
-from appliance.cli.demo.citus import citus_bin_dir
-from appliance.cli.demo.commit_wait import WITHOUT_MODULES, provide_module
+from appliance.cli.demo.machine import WITHOUT_MODULES, backup_obstacle, citus_bin_dir, provide_module
 from appliance.cli.demo.place import become_run_user, prepare
 from appliance.cli.demo.ports import Ports
 from appliance.cli.demo.processes import noted, own_command
@@ -141,7 +139,7 @@ def _layout(place: Path, asked: Asked, ports: Ports) -> Layout:
     layout = plan(place, asked.nodes, ports.reserve_from, asked.sites, asked.workers)
     bin_dir = citus_bin_dir() if asked.workers else None
     has_module = provide_module(place, citus=bool(asked.workers))
-    backups = not (layout.other_site or layout.workers or obstacle())
+    backups = not (layout.other_site or layout.workers or backup_obstacle())
     layout.store(asked.ttl, backups=backups, bin_dir=bin_dir, commit_wait=has_module)
     return layout
 
@@ -373,7 +371,7 @@ def _backups(layout: Layout) -> str:
         return "off: a demo with two sites takes none"
     if layout.workers:
         return "off: a Citus demo takes none"
-    if reason := obstacle():
+    if reason := backup_obstacle():
         return f"off: {reason}, then run `demo down` and `demo up`"
     return "off: this demo was created without them; `demo down` deletes it, and `demo up` then has backups"
 

@@ -4,8 +4,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from appliance.cli.client.api import Client, connect
-from appliance.cli.client.verdicts import application_headline
+from appliance.cli.client.api import Client, application_headline, connect
 from appliance.cli.handlers.status import drift_words
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit, painted

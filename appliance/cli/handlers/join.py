@@ -19,9 +19,8 @@ from appliance.cluster.addresses import split_address
 from appliance.cluster.values import NodeRole
 from appliance.config.checks import file_problems
 from appliance.config.errors import ConfigProblem
-from appliance.config.instances import instance_of
+from appliance.config.instances import DEFAULT_STATE_DIR, instance_of
 from appliance.config.model import NodeConfig
-from appliance.config.paths import DEFAULT_STATE_DIR
 from appliance.config.shared import SECTIONS, shared_settings
 from appliance.config.tls import TlsSection
 from appliance.frozen import frozen

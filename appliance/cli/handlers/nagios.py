@@ -3,8 +3,7 @@
 import sys
 from collections.abc import Mapping
 
-from appliance.cli.client.api import connect, leader_of
-from appliance.cli.client.verdicts import Subject, application_headline, narrowed, why_unknown
+from appliance.cli.client.api import Subject, application_headline, connect, leader_of, narrowed, why_unknown
 from appliance.cli.term.exits import CommandError
 from appliance.cli.term.output import say
 from appliance.words import counted, escaped

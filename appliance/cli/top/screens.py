@@ -1,10 +1,10 @@
-"""The screens and key bindings of `top`."""
+"""The screens and key bindings of `top`, which poll the nodes without blocking."""
 
 import asyncio
 import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
-from typing import ClassVar
+from typing import ClassVar, TypeVar
 
 from textual.app import App, ComposeResult
 from textual.binding import BindingType
@@ -12,16 +12,45 @@ from textual.containers import ScrollableContainer, VerticalScroll
 from textual.screen import ModalScreen
 from textual.widgets import Footer, Static
 
+from appliance.background import in_background
 from appliance.cli.client.api import Client, Document, connect
 from appliance.cli.handlers import explain
 from appliance.cli.handlers.check_table import check_lines, raise_if_refused
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.top.drawing import body, head, joined, text
-from appliance.cli.top.poller import Poller, aside
 from appliance.words import span
 
 _OLD_S = 2.0
 """How long a response can be overdue before the screen is marked as stale."""
+T = TypeVar("T")
+
+
+class Poller:
+    """Reads from the configured nodes, and falls back to the other members that they report."""
+
+    def __init__(self, named: Client) -> None:
+        self._named = named.endpoints
+        self._readers = named
+
+    @property
+    def client(self) -> Client:
+        """Return a client for changes. Configured endpoints come first, because the Unix socket needs no token."""
+        return Client(list(dict.fromkeys([*self._named, *self._readers.endpoints])))
+
+    def read(self, what: str) -> Document:
+        """Read from the node that answered last, so that a hung node causes only one timeout. Raise CommandError."""
+        answer = self._readers.best(f"/api/v1/{what}")
+        view: Document = answer.body
+        if "members" in view:
+            first = self._named[0]
+            members = (first.other_member(member["url"]) for member in view["members"])
+            self._readers = Client(list(dict.fromkeys([answer.endpoint, *self._named, *members])))
+        return view
+
+
+async def aside(work: Callable[[], T]) -> T:
+    """Run `work` in a thread like `asyncio.to_thread`, but do not delay quitting if a node hangs."""
+    return await asyncio.wrap_future(in_background(work))
 
 
 def _expect_terminal() -> None:

@@ -6,7 +6,7 @@ from dataclasses import asdict
 
 import typer
 
-from appliance.cli.client.verdicts import Subject
+from appliance.cli.client.api import Subject
 from appliance.cli.handlers import nagios
 from appliance.cli.handlers.doctor import finding_lines, is_problem
 from appliance.cli.handlers.status import repeat

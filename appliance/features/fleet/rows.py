@@ -4,8 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from appliance.cli.client.api import Document, leader_of, view_failure
-from appliance.cli.client.verdicts import application_headline, why_unknown
+from appliance.cli.client.api import Document, application_headline, leader_of, view_failure, why_unknown
 from appliance.cli.handlers.status import MARKS
 from appliance.cli.term.output import Table, painted
 from appliance.frozen import frozen

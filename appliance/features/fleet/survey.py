@@ -9,9 +9,8 @@ from pathlib import Path
 
 from appliance.background import in_background
 from appliance.cli.client import contexts
-from appliance.cli.client.api import Document
+from appliance.cli.client.api import Document, Subject, narrowed
 from appliance.cli.client.target import Endpoint, context_target, node_url
-from appliance.cli.client.verdicts import Subject, narrowed
 from appliance.cli.handlers import doctor
 from appliance.cli.term.exits import Code, CommandError
 from appliance.features.fleet.client import FleetClient

@@ -14,8 +14,7 @@ from pathlib import Path
 from appliance.cluster.addresses import split_address
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
-from appliance.config.server_tls import server_files
-from appliance.config.tls import TlsSection
+from appliance.config.tls import TlsSection, server_files
 from appliance.ha.model.reports import ServerCertificateSeen
 from appliance.node.runtime.clock import boottime_s
 from appliance.node.tls import certificates as files

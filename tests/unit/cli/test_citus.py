@@ -13,7 +13,7 @@ from appliance.cli.client.demo_layout import Layout, plan
 from appliance.cli.client.groups import selected
 from appliance.cli.client.http import Answer, NoAnswerError
 from appliance.cli.client.target import find_target
-from appliance.cli.demo import citus
+from appliance.cli.demo import machine
 from appliance.cli.demo.ports import Ports
 from appliance.cli.handlers.dsn import Form
 from appliance.cli.top.drawing import _group
@@ -225,6 +225,6 @@ def test_each_group_of_a_demo_is_a_cluster(appliance, apis, demo):
 @pytest.mark.parametrize("version", [None, "12.1-1"])
 @pytest.mark.parametrize(("words", "code"), [("1", 4), ("1 --detach", 4), ("0", 2), ("5", 2), ("1 --sites 2", 2)])
 def test_a_refused_demo_creates_nothing(appliance, monkeypatch, tmp_path, words, code, version):
-    monkeypatch.setattr(citus, "available_version", lambda *_: version)
+    monkeypatch.setattr(machine, "available_version", lambda *_: version)
     found = appliance("demo", "up", "--dir", tmp_path / "d", "--citus", *words.split())
     assert (found.code, "--citus" in found.err, list(tmp_path.iterdir())) == (code, True, [])

@@ -18,7 +18,7 @@ import pytest
 from appliance.cli.client import demo_layout as layout_module
 from appliance.cli.client.demo_layout import HOST, Layout
 from appliance.cli.demo import processes
-from appliance.cli.demo.backups import obstacle
+from appliance.cli.demo.machine import backup_obstacle
 from appliance.cli.demo.place import closed_to, prepare
 from appliance.cli.demo.ports import Ports
 from appliance.cli.demo.supervisor import Supervisor, last_line
@@ -117,7 +117,7 @@ def test_a_demo_without_backups_names_the_fix_in_one_line(layout, monkeypatch, p
         (installed / name).chmod(0o755)
     monkeypatch.setenv("PATH", str(installed))
 
-    assert bool(obstacle()) is bool(reason)
+    assert bool(backup_obstacle()) is bool(reason)
     assert backups_line(layout).startswith("backups off: ")
     assert (reason or "created without them") in backups_line(layout)
     assert "\n" not in backups_line(layout)

@@ -8,9 +8,9 @@ from pathlib import Path
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cluster.addresses import join_address, split_address
 from appliance.config.errors import ConfigProblem
+from appliance.config.instances import DEFAULT_STATE_DIR
 from appliance.config.model import NodeConfig
 from appliance.config.parsers import node_name
-from appliance.config.paths import DEFAULT_STATE_DIR
 from appliance.frozen import frozen
 from appliance.node.tls.certificates import CA, CA_KEY
 

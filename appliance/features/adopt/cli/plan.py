@@ -12,7 +12,7 @@ from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Table, say
 from appliance.cluster.addresses import join_address, parse_address
 from appliance.cluster.config import merged
-from appliance.config.paths import DEFAULT_STATE_DIR
+from appliance.config.instances import DEFAULT_STATE_DIR
 from appliance.features.adopt import environment, mapping
 from appliance.features.adopt.cli import node_file
 from appliance.features.adopt.managers import host

@@ -11,7 +11,7 @@ from pydantic import ValidationError
 
 from appliance.api.http.auth import Admission
 from appliance.api.server import ApiServer
-from appliance.config.http import HttpSection
+from appliance.config.sections import HttpSection
 from tests.unit.api.building import state
 from tests.unit.api.http.test_admission import BEARER, serving
 
