@@ -32,6 +32,11 @@ START_LIMIT_S = 10.0
 _BACKLOG = 256
 _TICK_S = 1.0
 _PORT_RETRY_S = 0.02
+_REMEDIES: dict[int | None, str] = {
+    errno.EADDRINUSE: "stop the process that uses the port, or choose another port",
+    errno.EADDRNOTAVAIL: "use an address of this host, or 0.0.0.0 for all addresses",
+    errno.EACCES: "choose a port above 1023",
+}
 
 
 class ApiError(Exception):
@@ -230,20 +235,9 @@ def _listen(family: int, where: object, listen: str) -> socket.socket:
         bound.listen(_BACKLOG)
     except OSError as error:
         bound.close()
-        raise ApiError(f"http.listen: {listen}: {error.strerror}; {_remedy(error)}") from None
+        remedy = _REMEDIES.get(error.errno, "choose another address")
+        raise ApiError(f"http.listen: {listen}: {error.strerror}; {remedy}") from None
     return bound
-
-
-def _remedy(error: OSError) -> str:
-    match error.errno:
-        case errno.EADDRINUSE:
-            return "stop the process that uses the port, or choose another port"
-        case errno.EADDRNOTAVAIL:
-            return "use an address of this host, or 0.0.0.0 for all addresses"
-        case errno.EACCES:
-            return "choose a port above 1023"
-        case _:
-            return "choose another address"
 
 
 def _bind_unix(path: Path) -> socket.socket:

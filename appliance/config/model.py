@@ -89,15 +89,11 @@ class NodeConfig(Section):
         state_dir = filled.get("state_dir") or DEFAULT_STATE_DIR
         given_base = isinstance(state_dir, str | Path) and Path(state_dir).is_absolute()
         base = Path(state_dir) if given_base else DEFAULT_STATE_DIR  # report a bad state_dir only once
-        for section in ("raft", "http", "postgresql", "initdb", "bootstrap", "log"):
+        for section in ("raft", "http", "postgresql", "initdb", "bootstrap", "log", "watchdog", "tags"):
             value = filled.get(section)
             paths = {key: base / below for key, below in _PATHS.get(section, {}).items()}
             if value is None or isinstance(value, Mapping):
                 filled[section] = dict(value or {}) | {k: v for k, v in paths.items() if (value or {}).get(k) is None}
-        if filled.get("watchdog") is None:
-            filled["watchdog"] = {}
-        if filled.get("tags") is None:
-            filled["tags"] = {}
         return filled
 
     @model_validator(mode="after")
@@ -371,10 +367,9 @@ def _paths_fit(config: NodeConfig) -> Iterator[str]:
     ):
         length = len(bytes(path))
         if length > PATH_LIMIT_BYTES:
-            limit = PATH_LIMIT_BYTES
             yield (
-                f"{key}: {str(path)!r} is {length} bytes, but a Unix socket path is limited to {limit}; choose a"
-                " shorter path"
+                f"{key}: {str(path)!r} is {length} bytes, but a Unix socket path is limited to {PATH_LIMIT_BYTES};"
+                " choose a shorter path"
             )
     for key, inner in (
         ("state_dir", config.state_dir),

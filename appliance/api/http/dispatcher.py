@@ -7,6 +7,7 @@ import asyncio
 import secrets
 from collections.abc import Callable, Mapping
 from concurrent.futures import TimeoutError as FutureTimeoutError
+from contextlib import suppress
 from threading import Thread
 from typing import TypeVar
 
@@ -51,15 +52,11 @@ class Dispatcher:
         self.features = FeatureCalls()
         self._repeats = Repeats()
         self._in_flight = 0
-        self._closed = False
-
-    @property
-    def closed(self) -> bool:
-        return self._closed
+        self.closed = False
 
     def close(self) -> None:
         """Release all clients that are waiting for an operation. The operations continue."""
-        self._closed = True
+        self.closed = True
 
     def cluster(self, *, secrets: bool = False) -> ClusterView:
         return cluster_view(self.gateway.published(), self.gateway.now_s(), secrets=secrets, features=self.features)
@@ -108,11 +105,8 @@ class Dispatcher:
 
         def work() -> None:
             answer = _submit(self.gateway, request)
-            try:
+            with suppress(RuntimeError):  # the API has stopped, so no client is waiting
                 loop.call_soon_threadsafe(hand_over, answer)
-            except RuntimeError:
-                # The API has stopped, so no client is waiting.
-                return
 
         # Use a thread because submit may block, and a daemon so that a stuck one cannot delay the exit.
         Thread(target=work, name=f"api-request-{request.id}", daemon=True).start()
@@ -166,7 +160,7 @@ class Dispatcher:
         # Polling the snapshot is cheaper than having the control loop wake the event loop.
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + limit_s
-        while (found := poll()) is None and not self._closed and loop.time() < deadline_s:  # noqa: ASYNC110
+        while (found := poll()) is None and not self.closed and loop.time() < deadline_s:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_S)
         return found
 

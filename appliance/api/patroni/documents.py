@@ -12,7 +12,7 @@ from appliance.api.patroni.health import health, replication_state, tidy
 from appliance.cluster.addresses import parse_address
 from appliance.cluster.json_values import to_json
 from appliance.cluster.lsn import format_lsn
-from appliance.cluster.records import HistoryEntry, Operation, OperationKind, Phase
+from appliance.cluster.records import Operation, OperationKind, Phase
 from appliance.cluster.redaction import hidden_setting
 from appliance.cluster.state import ClusterState
 from appliance.cluster.synchronous import vouchers
@@ -273,15 +273,9 @@ def _lags(present: CurrentStatus, heard: ReportSeen | None) -> Document:
 
 def history_document(state: ClusterState) -> list[list[object]]:
     """Return `[[ended timeline, LSN, reason, time, new primary], …]`. The first timeline has no entry."""
-    return [list(line) for line in _history(state)]
-
-
-def _history(state: ClusterState) -> Iterator[tuple[object, ...]]:
     parents = {timeline.number: timeline.parent for timeline in state.timelines}
-    for entry in state.timeline_history:
-        if entry.lsn > 0:
-            yield _ended(entry, parents), entry.lsn, entry.reason, entry.at, entry.primary
-
-
-def _ended(entry: HistoryEntry, parents: Mapping[int, int]) -> int:
-    return parents.get(entry.timeline) or entry.timeline - 1
+    return [
+        [parents.get(entry.timeline) or entry.timeline - 1, entry.lsn, entry.reason, entry.at, entry.primary]
+        for entry in state.timeline_history
+        if entry.lsn > 0
+    ]

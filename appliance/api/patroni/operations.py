@@ -8,6 +8,7 @@ import json
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from datetime import UTC, datetime
+from functools import partial
 from typing import TypeGuard
 
 from appliance.api.http.auth import Requester, sees_secrets
@@ -201,10 +202,6 @@ async def _cancel_own_operations(caller: Caller) -> None:
             await caller.ask(Cancel(operation.id))
 
 
-async def _patch_config(caller: Caller, body: Body) -> Text:
-    return await _configure(caller, body, whole=False)
-
-
 async def _put_config(caller: Caller, body: Body) -> Text:
     if not body:  # as in Patroni
         raise _Refused(400, "an empty object would reset the whole configuration; send the settings to keep")
@@ -268,7 +265,7 @@ ROUTES: Mapping[tuple[str, str], Handler] = {
     ("DELETE", "restart"): _delete_restart,
     ("POST", "reload"): _reload,
     ("POST", "reinitialize"): _reinitialize,
-    ("PATCH", "config"): _patch_config,
+    ("PATCH", "config"): partial(_configure, whole=False),
     ("PUT", "config"): _put_config,
 }
 WITHOUT_A_BODY = frozenset({"restart", "reload", "reinitialize"})

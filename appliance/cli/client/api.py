@@ -179,6 +179,14 @@ def quick_read(path: str) -> Document:
     return {}
 
 
+def cluster_if_known(client: Client) -> Document:
+    """Return the status, or an empty document while no node answers."""
+    try:
+        return client.cluster()
+    except CommandError:
+        return {}
+
+
 def _while_awake(endpoint: Endpoint, send: Callable[[], Answer]) -> Answer:
     from appliance.background import watched  # slow to import
 

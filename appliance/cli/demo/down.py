@@ -4,7 +4,6 @@ import contextlib
 import shutil
 import signal
 import sys
-from pathlib import Path
 
 import psutil
 
@@ -64,11 +63,7 @@ def _remove(layout: Layout) -> None:
     for file in (*layout.directory.glob("appliance_commit_wait-*"), *layout.directory.glob("appliance_sessions-*")):
         file.unlink()
     (layout.directory / MANIFEST).unlink()
-    _remove_if_empty(layout.directory)
-
-
-def _remove_if_empty(directory: Path) -> None:
     try:
-        directory.rmdir()
+        layout.directory.rmdir()  # only if it is empty
     except OSError as error:
-        say(sys.stderr, f"{directory} was not removed: {(error.strerror or str(error)).lower()}")
+        say(sys.stderr, f"{layout.directory} was not removed: {(error.strerror or str(error)).lower()}")

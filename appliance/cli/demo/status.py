@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from pathlib import Path
 from typing import Any
 
 from appliance.cli.client.api import Client, Document
@@ -14,6 +13,7 @@ from appliance.cli.handlers.dsn import Role, node_certificate, read_application,
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.output import Format, Table, emit
 from appliance.cluster.dsn import dsn
+from appliance.config.instances import SOCKET
 from appliance.frozen import replace
 
 UNKNOWN = "unknown"
@@ -21,11 +21,7 @@ UNKNOWN = "unknown"
 
 def demo_client(nodes: Sequence[DemoNode]) -> Client:
     """Create a client for one cluster's Unix sockets. This user owns them, so no token is needed."""
-    return Client([Endpoint(node.api_url, socket=_socket(node)) for node in nodes])
-
-
-def _socket(node: DemoNode) -> Path:
-    return node.directory / "run" / "api.sock"
+    return Client([Endpoint(node.api_url, socket=node.directory / SOCKET) for node in nodes])
 
 
 def demo_uri(layout: Layout) -> str:

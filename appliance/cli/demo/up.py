@@ -58,16 +58,20 @@ def foreground(directory: str, asked: Asked) -> int:
     place = chosen(directory)
     # Compare before dropping privileges: root and the run user have different default directories.
     default = place == default_directory()
-    _expect_sites(place, asked)
-    _expect_citus(place, asked)
-    _expect_router(place, asked)
-    prepare(place)
+    _prepare(place, asked)
     become_run_user(place)
     with contextlib.closing(Ports()) as ports:
         layout = _layout(place, asked, ports)
         _supervise(layout, _router(layout, asked, ports), asked.timeout_s, default=default)
     say(sys.stderr, f"stopped; the data is in {place}: `demo up` starts it again, `demo down` removes it")
     return Code.DONE
+
+
+def _prepare(place: Path, asked: Asked) -> None:
+    _expect_sites(place, asked)
+    _expect_citus(place, asked)
+    _expect_router(place, asked)
+    prepare(place)
 
 
 def _expect_sites(place: Path, asked: Asked) -> None:
@@ -258,9 +262,8 @@ class _Start:
     def _link(self) -> None:
         """Link a new site. One that has data and no link stays so, because the user has removed the link."""
         view = self.first.cluster()
-        if view["site"] or view["system_identifier"]:
-            return
-        self._accept(self.source, "site")
+        if not (view["site"] or view["system_identifier"]):
+            self._accept(self.source, "site")
 
     def _register(self, view: Document) -> str:
         """Link a new worker, and return what it waits for. One that the user has removed or disabled stays so."""
@@ -385,10 +388,7 @@ def _command() -> str:
 def detached(directory: str, asked: Asked) -> int:
     """Run `demo up` in the background and return when the cluster is ready."""
     place = chosen(directory)
-    _expect_sites(place, asked)
-    _expect_citus(place, asked)
-    _expect_router(place, asked)
-    prepare(place)
+    _prepare(place, asked)
     command = [*own_command(), "demo", "up", "--dir", str(place)]
     command += ["--nodes", str(asked.nodes), "--ttl", asked.ttl, "--timeout", f"{asked.timeout_s:g}s"]
     command += ["--sites", str(asked.sites), *(("--citus", str(asked.workers)) if asked.workers else ())]

@@ -256,12 +256,8 @@ def _propose(
     return Code.DONE
 
 
-def _get() -> Mapping[str, Any]:
-    return _read_api(_PATH)
-
-
 def _history() -> Sequence[Mapping[str, Any]]:
-    found: Sequence[Mapping[str, Any]] = _read_api(f"{_PATH}/history")["versions"]
+    found: Sequence[Mapping[str, Any]] = _get(f"{_PATH}/history")["versions"]
     return found
 
 
@@ -273,7 +269,7 @@ def _version(version: int) -> Mapping[str, Any]:
     return known[version]
 
 
-def _read_api(path: str) -> Mapping[str, Any]:
+def _get(path: str = _PATH) -> Mapping[str, Any]:
     answer = connect().get(path)
     if not answer.ok:
         raise CommandError(Code.FAILED, f"{answer.endpoint.shown}: HTTP {answer.status}: {answer.text('detail')}")

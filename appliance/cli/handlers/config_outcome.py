@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from urllib.parse import urlencode
 
-from appliance.cli.client.api import Client, Document
+from appliance.cli.client.api import Client, Document, cluster_if_known
 from appliance.cli.term.exits import CommandError
 from appliance.cluster.config import OF_A_LEASE, read_policy
 from appliance.cluster.config_parsers import ConfigError
@@ -43,11 +43,7 @@ def still_waiting(client: Client) -> list[str]:
 
 def _settled_view(client: Client, version: int) -> Document:
     until_s = time.monotonic() + _LOAD_LIMIT_S
-    while True:
-        try:
-            view = client.cluster()
-        except CommandError:
-            return {}
+    while view := cluster_if_known(client):
         is_current = view["config_version"] >= version
         if is_current and all(member.get("config_loaded") is not False for member in view["members"]):
             return view
@@ -56,6 +52,7 @@ def _settled_view(client: Client, version: int) -> Document:
             unconfirmed = [{**member, "config_loaded": False} for member in view["members"]]
             return view if is_current else {**view, "members": unconfirmed}
         time.sleep(_POLL_S)
+    return {}
 
 
 def _of_members(view: Document) -> Iterator[str]:

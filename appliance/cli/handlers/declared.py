@@ -8,7 +8,7 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
-from appliance.cli.client.api import Client
+from appliance.cli.client.api import Client, cluster_if_known
 from appliance.cli.term.exits import Code, CommandError
 from appliance.cli.term.progress import waiting
 from appliance.cluster.config import Policy, read_policy
@@ -82,9 +82,7 @@ def outcome(client: Client, old: Mapping[str, object], new: Mapping[str, object]
         return []
     until_s, stored, why = time.monotonic() + _WAIT_S, f"version {version} is stored", "no member has reported it"
     while time.monotonic() < until_s:
-        view = None
-        with suppress(CommandError):
-            view = client.cluster()
+        view = cluster_if_known(client)
         match view["declared"] if view and view["config_version"] >= version else {}:
             case None:
                 return []
@@ -98,7 +96,7 @@ def outcome(client: Client, old: Mapping[str, object], new: Mapping[str, object]
                 return [f"  the roles and databases are not applied for now: {detail}"]
             case {"state": "failed", "failures": failures}:
                 lines = [f"{each['key']}: {each['error']}" for each in failures]
-                lines += (view or {})["declared"].get("not_preloaded", ())
+                lines += view["declared"].get("not_preloaded", ())
                 raise CommandError(Code.FAILED, f"{stored}, but the primary cannot apply all of it, and retries", lines)
             case {"detail": detail}:
                 why = detail

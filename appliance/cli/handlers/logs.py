@@ -88,8 +88,7 @@ def _postgres_logs(
 
 def _ask_postgres(client: Client, members: Collection[str], level: str, since_s: float) -> Document:
     query = {"after": f"{max(0.0, time.time() - max(0.0, since_s)):.3f}", "level": level, "member": ",".join(members)}
-    answer = client.get(f"/api/v1/logs/postgres?{urlencode(query)}", limit_s=_POSTGRES_LIMIT_S)
-    return document_of(answer)
+    return document_of(client.get(f"/api/v1/logs/postgres?{urlencode(query)}", limit_s=_POSTGRES_LIMIT_S))
 
 
 def _caveats(found: Document) -> Iterator[str]:

@@ -4,7 +4,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
-from appliance.cli.client.api import Client, Document, connect
+from appliance.cli.client.api import Client, Document, cluster_if_known, connect
 from appliance.cli.handlers.operation import LOOK_S, ChangeRequest, request
 from appliance.cli.options import RunOptions
 from appliance.cli.term.exits import Code, CommandError
@@ -58,10 +58,7 @@ def remove(name: str, force: bool, reason: str, manner: RunOptions) -> int:
 def _gone(client: Client, name: str, timeout_s: float) -> bool:
     until_s = time.monotonic() + timeout_s
     while time.monotonic() < until_s:
-        try:
-            view = client.cluster()
-        except CommandError:
-            view = {}
+        view = cluster_if_known(client)
         removed = any(p["code"] == "node.removed" and p["member"] == name for p in view.get("problems", ()))
         if removed or (view.get("quorum") and name not in view["raft"]["members"]):
             return True

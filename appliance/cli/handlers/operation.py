@@ -15,6 +15,7 @@ from appliance.cli.client.api import (
     Client,
     Document,
     Method,
+    cluster_if_known,
     cluster_problems,
     connect,
     leader_of,
@@ -364,10 +365,7 @@ def wait_for_primary(client: Client, timeout_s: float, operation: str, bar: Bar)
     deadline = Deadline(timeout_s)
     shown = ""
     while not deadline.passed:
-        try:
-            view = client.cluster()
-        except CommandError:
-            view = {}
+        view = cluster_if_known(client)
         if view and not [p for p in cluster_problems(view) if p["severity"] == "critical"] and leader_of(view):
             return view
         expect_bootstrap(view, operation)

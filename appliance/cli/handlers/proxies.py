@@ -168,8 +168,13 @@ def _pgbouncer(config: NodeConfig, *, citus: bool = False) -> str:
         )
         raise CommandError(Code.REFUSED, message)
     text = _PGBOUNCER if config.tls is None else _PGBOUNCER + _PGBOUNCER_TLS + (_PGBOUNCER_CITUS if citus else "")
-    files = {"directory": config.pgbouncer_dir, "databases": DATABASES, "users": USERS, "listen": LISTEN}
-    files["rules"] = RULES
+    files = {
+        "directory": config.pgbouncer_dir,
+        "databases": DATABASES,
+        "users": USERS,
+        "listen": LISTEN,
+        "rules": RULES,
+    }
     version = version_of("pgbouncer") or version_of("/usr/sbin/pgbouncer")
     files["drivers"] = driver_settings(version)
     files["tracked"] = tracking_line(tracked_parameters(version, has_module=False))  # the node's file can extend it
