@@ -100,7 +100,10 @@ def anywhere(
 
 
 def parse_and_run(arguments: Sequence[str]) -> int:
-    """Return the command's exit code, or that of a usage error. Raises what the command raises."""
+    """Return the command's exit code, or that of a usage error. Raises what the command raises.
+
+    A command that returns None has succeeded.
+    """
     if COMPLETION in os.environ:
         from typer.completion import completion_init  # type: ignore[attr-defined]  # its module exports nothing
 
@@ -109,7 +112,7 @@ def parse_and_run(arguments: Sequence[str]) -> int:
         words = patronictl.translated(hoisted(arguments))
         selection.update(each for each in split_global(words)[0] if each[0] in {"--instance", "--group"})
         with _in_group(words):
-            return int(app(words, prog_name="appliance", standalone_mode=False) or 0)
+            return int(app(words, prog_name="appliance", standalone_mode=False) or Code.DONE)
     except TyperException as error:
         return _usage(error)
     except typer.Abort:

@@ -21,13 +21,12 @@ _COMMON_PARAMETERS = (
 )
 
 
-def script(shell: str) -> int:
+def script(shell: str) -> None:
     from typer.completion import get_completion_script  # type: ignore[attr-defined]  # its module exports nothing
 
     if shell not in SHELLS:
         raise CommandError(Code.USAGE, f"{shell!r} is not one of {', '.join(SHELLS)}")
     say(sys.stdout, get_completion_script(prog_name="appliance", complete_var=VARIABLE, shell=shell))
-    return Code.DONE
 
 
 def names_member(parameter: Any) -> bool:

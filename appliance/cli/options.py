@@ -79,6 +79,7 @@ For = Annotated[
 ANYWHERE = ("--config", "--instance", "--api", "--token", "--group")
 
 E = TypeVar("E", bound=StrEnum)
+_Command = Callable[..., int | None]
 
 
 @frozen
@@ -107,9 +108,7 @@ def max_stop_field(given: str | None) -> dict[str, float]:
     return {} if given is None else {"max_stop_s": seconds("--max-stop", given, at_least_s=1.0)}
 
 
-def run_options(
-    timeout: str = "", *, wait: object = None, asks: bool = True
-) -> Callable[[Callable[..., int]], Callable[..., int]]:
+def run_options(timeout: str = "", *, wait: object = None, asks: bool = True) -> Callable[[_Command], _Command]:
     """Add --yes, --dry-run and --output to a command, and pass them as its first parameter, a `RunOptions`.
 
     A default `timeout` adds --timeout, and an annotation in `wait` adds --wait. Without `asks`, --yes has no effect.
@@ -122,9 +121,9 @@ def run_options(
         ("output", Output, Format.TABLE),
     )
 
-    def decorate(function: Callable[..., int]) -> Callable[..., int]:
+    def decorate(function: _Command) -> _Command:
         @wraps(function)
-        def command(*, yes: bool, dry_run: bool, output: Format, wait: bool = True, **own: Any) -> int:
+        def command(*, yes: bool, dry_run: bool, output: Format, wait: bool = True, **own: Any) -> int | None:
             timeout_s = timeout_of(own.pop("timeout"), timeout) if timeout else 0.0
             return function(RunOptions(yes or not asks, dry_run, wait, timeout_s, output), **own)
 

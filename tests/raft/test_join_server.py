@@ -116,7 +116,7 @@ def here(tmp_path, certificates, leader):
 def test_a_node_joins_with_its_token_and_may_repeat_it(leader, here):
     line = leader.invite()
     for _ in range(2):
-        assert join(line, here, 5.0) == 0
+        join(line, here, 5.0)
         config = NodeConfig.load(here.config)
         member = leader.member("n4")
         assert (member.role, member.replica_id, member.address) == ("joining", "", config.raft_address)
@@ -130,14 +130,14 @@ def test_a_node_joins_with_its_token_and_may_repeat_it(leader, here):
 
 def test_the_token_need_not_stand_in_the_list_of_processes(leader, here, monkeypatch):
     monkeypatch.setattr("sys.stdin", io.StringIO(f"{leader.invite()}\nmore\n"))
-    assert join("-", here, 5.0) == 0
+    join("-", here, 5.0)
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
     with pytest.raises(CommandError, match=r"invalid token length \(0 characters\)"):
         join("-", here, 5.0)
 
 
 def test_who_joins_says_the_highest_format_that_its_version_knows(leader, here):
-    assert join(leader.invite(), here, 5.0) == 0
+    join(leader.invite(), here, 5.0)
     assert leader.asked.format == FORMAT > 0
 
 
@@ -156,7 +156,7 @@ def test_a_version_that_could_not_read_the_log_does_not_join_and_keeps_its_token
 
 def test_another_key_cannot_use_a_used_token(leader, here, tmp_path):
     line = leader.invite()
-    assert join(line, here, 5.0) == 0
+    join(line, here, 5.0)
     config = NodeConfig.load(here.config)
     if config.tls is not None:
         config.tls.key.unlink()
@@ -245,7 +245,7 @@ def index(leader):
 def test_a_used_token_moves_nobody_without_its_key(leader, here):
     """Which key that was is no secret: everybody who connects to PostgreSQL is shown its certificate."""
     line = leader.invite()
-    assert join(line, here, 5.0) == 0
+    join(line, here, 5.0)
     place, before = leader.member("n4").address, index(leader)
     (used_by,) = [token.used_by for token in leader.tokens]
     for asked in (
@@ -263,10 +263,10 @@ def test_a_used_token_moves_nobody_without_its_key(leader, here):
 
 def test_who_repeats_the_question_writes_nothing_into_the_log(leader, here):
     line = leader.invite()
-    assert join(line, here, 5.0) == 0
+    join(line, here, 5.0)
     before = index(leader)
     for _ in range(3):
-        assert join(line, here, 5.0) == 0
+        join(line, here, 5.0)
     assert index(leader) == before
 
 
@@ -347,7 +347,7 @@ def test_of_the_authorities_file_only_certificates_go_out(leader, here):
     ca.write_bytes(ca.with_name("ca.key").read_bytes() + b"# ours\n" + ca.read_bytes())
     line = leader.invite()
     assert b"PRIVATE" not in decode(line).ca
-    assert join(line, here, 5.0) == 0
+    join(line, here, 5.0)
     given = NodeConfig.load(here.config).tls.ca.read_bytes()
     assert given == decode(line).ca
     assert given.startswith(b"-----BEGIN CERTIFICATE-----")
@@ -357,7 +357,7 @@ def test_of_the_authorities_file_only_certificates_go_out(leader, here):
 def test_a_learner_is_a_learner(leader, here):
     file = yaml.safe_load(here.config.read_text())
     here.config.write_text(yaml.safe_dump(file | {"role": "learner"}))
-    assert join(leader.invite(role=NodeRole.LEARNER), here, 5.0) == 0
+    join(leader.invite(role=NodeRole.LEARNER), here, 5.0)
     assert leader.member("n4").role == "learner"
 
 
@@ -419,7 +419,7 @@ def test_a_file_with_another_role_than_the_token_is_told(leader, here):
         join(line, here, 5.0)
     assert (leader.member("n4"), leader.tokens[0].used_by) == (None, "")
     here.config.write_text(yaml.safe_dump(file))
-    assert join(line, here, 5.0) == 0
+    join(line, here, 5.0)
 
 
 def test_nobody_there_is_another_exit_code_than_a_refusal(leader, here):
@@ -438,5 +438,5 @@ def test_a_host_with_a_certificate_of_its_own_joins_although_no_member_has_the_c
     issued = certificates.member("n4")
     for name in ("ca", "cert", "key"):
         getattr(tls, name).write_bytes(getattr(issued, name).read_bytes())
-    assert join(leader.invite(identity="i2"), here, 5.0) == 0
+    join(leader.invite(identity="i2"), here, 5.0)
     assert (leader.member("n4").role, tls.cert.read_bytes()) == ("joining", issued.cert.read_bytes())

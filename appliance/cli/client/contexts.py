@@ -70,16 +70,15 @@ def chosen() -> Mapping[str, str] | None:
     return usable(name, known[name])
 
 
-def listed(output: Format) -> int:
+def listed(output: Format) -> None:
     current, known = read()
     rows = [[name, "in use" if name == current else "-", found.get("api", "")] for name, found in sorted(known.items())]
     emit(
         [{"name": name, **found} for name, found in sorted(known.items())], Table(["NAME", "USE", "API"], rows), output
     )
-    return Code.DONE
 
 
-def add(name: str, api: str, token_file: str, ca: str) -> int:
+def add(name: str, api: str, token_file: str, ca: str) -> None:
     """Save a context. It becomes the current one if none is selected, unless commands address this host's node."""
     current, known = read()
     selects = not current and not installed()
@@ -88,24 +87,21 @@ def add(name: str, api: str, token_file: str, ca: str) -> int:
     _write(name if selects else current, {**known, name: {"api": api, **found}})
     if selects:
         say(sys.stderr, f"commands now use the context {name!r}; `appliance contexts use none` returns to this host")
-    return Code.DONE
 
 
-def use(name: str) -> int:
+def use(name: str) -> None:
     """Select the current context. `none` returns to this host's node."""
     _, known = read()
     if name != "none" and name not in known:
         raise _unknown(name, known)
     _write("" if name == "none" else name, known)
-    return Code.DONE
 
 
-def remove(name: str) -> int:
+def remove(name: str) -> None:
     current, known = read()
     if name not in known:
         raise _unknown(name, known)
     _write("" if current == name else current, {other: found for other, found in known.items() if other != name})
-    return Code.DONE
 
 
 def _unknown(name: str, known: Contexts) -> CommandError:

@@ -31,14 +31,14 @@ def init(
     cluster: Annotated[str, typer.Option(metavar="NAME", help="Create the CA for this cluster, as named in node.yml.")],
     directory: AuthorityDirectory,
     valid_for: ValidFor = "10y",
-) -> int:
+) -> None:
     """Create the cluster's certificate authority (CA).
 
     Writes ca.crt, which every node must trust, and ca.key, which signs member certificates. Keep ca.key secret.
     """
     from appliance.cli.handlers import certs
 
-    return certs.init(cluster, directory, valid_for)
+    certs.init(cluster, directory, valid_for)
 
 
 @app.command()
@@ -61,14 +61,14 @@ def issue(
         bool, typer.Option("--replace", help="Overwrite MEMBER.crt and MEMBER.key if they exist.")
     ] = False,
     ignore_links: IgnoreLinks = False,
-) -> int:
+) -> None:
     """Issue a private key and a certificate for a member.
 
     Writes MEMBER.key and MEMBER.crt.
     """
     from appliance.cli.handlers import certs
 
-    return certs.issue(member, host or [], directory, valid_for, out, replace=replace, ignore_links=ignore_links)
+    certs.issue(member, host or [], directory, valid_for, out, replace=replace, ignore_links=ignore_links)
 
 
 @app.command()
@@ -78,26 +78,26 @@ def show(
         typer.Argument(metavar="FILE", help="Read these certificate files. Default: this node's certificate and CA."),
     ] = None,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Show each certificate's issuer, expiry and renewal date."""
     from appliance.cli.handlers import certs
 
-    return certs.show(files or [], output)
+    certs.show(files or [], output)
 
 
 @app.command()
-def renew(ignore_links: IgnoreLinks = False) -> int:
+def renew(ignore_links: IgnoreLinks = False) -> None:
     """Renew this node's certificate now.
 
     A host without the CA key asks a member that has it. Nodes also renew automatically. No restart is needed.
     """
     from appliance.cli.handlers import certs
 
-    return certs.renew(ignore_links=ignore_links)
+    certs.renew(ignore_links=ignore_links)
 
 
 @rotate_ca_app.command()
-def begin(directory: AuthorityDirectory, valid_for: ValidFor = "10y") -> int:
+def begin(directory: AuthorityDirectory, valid_for: ValidFor = "10y") -> None:
     """Create a new CA and keep trusting the old one.
 
     The new CA signs all certificates from now on, and ca.crt contains both CAs. Next, copy ca.crt to every node,
@@ -105,7 +105,7 @@ def begin(directory: AuthorityDirectory, valid_for: ValidFor = "10y") -> int:
     """
     from appliance.cli.handlers import certs
 
-    return certs.begin_rotation(directory, valid_for)
+    certs.begin_rotation(directory, valid_for)
 
 
 @rotate_ca_app.command()
@@ -122,7 +122,7 @@ def finish(
         bool, typer.Option("--unasked", help="Check only the files in --dir, without contacting the cluster.")
     ] = False,
     ignore_links: IgnoreLinks = False,
-) -> int:
+) -> None:
     """Remove the old CA from ca.crt.
 
     Fails with exit code 4 while a member still depends on the old CA or has not reported its certificate. Afterwards,
@@ -130,4 +130,4 @@ def finish(
     """
     from appliance.cli.handlers import certs
 
-    return certs.finish_rotation(directory, leave_out or [], unasked=unasked, ignore_links=ignore_links)
+    certs.finish_rotation(directory, leave_out or [], unasked=unasked, ignore_links=ignore_links)

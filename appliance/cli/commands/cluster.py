@@ -151,7 +151,7 @@ def join(
         typer.Option(metavar="HOST", help="Add this host name or IP address to the certificate. Can be repeated."),
     ] = None,
     timeout: Timeout = "30s",
-) -> int:
+) -> None:
     """Join this host to a running cluster.
 
     First create a join token with `appliance members add`. This command registers the member, fetches its certificate
@@ -160,7 +160,7 @@ def join(
     """
     from appliance.cli.handlers.join import Here, join
 
-    return join(
+    join(
         token,
         Here(Path(os.environ.get("APPLIANCE_CONFIG", "")), address, tuple(host or ())),
         seconds("--timeout", timeout),
@@ -414,7 +414,7 @@ def failover(
 
 
 @run_options()
-def pause(manner: RunOptions, _cluster: Cluster = "", for_: For = "", reason: Reason = "") -> int:
+def pause(manner: RunOptions, _cluster: Cluster = "", for_: For = "", reason: Reason = "") -> None:
     """Disable automatic failover and restarts.
 
     PostgreSQL keeps running, even without its node process, and operations that you request are still carried out. A
@@ -422,15 +422,15 @@ def pause(manner: RunOptions, _cluster: Cluster = "", for_: For = "", reason: Re
     """
     from appliance.cli.handlers.maintenance import pause
 
-    return pause(for_, reason, manner)
+    pause(for_, reason, manner)
 
 
 @run_options()
-def resume(manner: RunOptions, _cluster: Cluster = "") -> int:
+def resume(manner: RunOptions, _cluster: Cluster = "") -> None:
     """Re-enable automatic failover and restarts after a pause."""
     from appliance.cli.handlers.maintenance import resume
 
-    return resume(manner)
+    resume(manner)
 
 
 @run_options("60s", wait=WaitForMember)
@@ -440,7 +440,7 @@ def maintenance(
     member: Annotated[str, typer.Argument(metavar="MEMBER", help="Apply the change to this member.")],
     for_: For = "",
     reason: Reason = "",
-) -> int:
+) -> None:
     """Take a member out of service, or put it back.
 
     Use this before working on the member's host. If the member is the primary, a switchover happens first. During
@@ -452,8 +452,9 @@ def maintenance(
     if what not in {"on", "off"}:
         raise CommandError(Code.USAGE, f"{what!r} is neither on nor off")
     if what == "off":
-        return end_maintenance(named("MEMBER", member), manner)
-    return begin_maintenance(named("MEMBER", member), for_, reason, manner)
+        end_maintenance(named("MEMBER", member), manner)
+    else:
+        begin_maintenance(named("MEMBER", member), for_, reason, manner)
 
 
 def explain(
@@ -476,14 +477,14 @@ def history(
     _cluster: Cluster = "",
     limit: Annotated[int, typer.Option(metavar="N", min=1, help="Show at most this many entries.")] = 20,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Show past failovers and switchovers.
 
     Lists each change of primary with its time, timeline, reason and any accepted data loss, newest first.
     """
     from appliance.cli.handlers import history as handler
 
-    return handler.history(output, limit)
+    handler.history(output, limit)
 
 
 def doctor(
@@ -510,14 +511,14 @@ def events(
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Print new events until interrupted.")] = False,
     limit: Annotated[int, typer.Option(metavar="N", min=1, help="Show at most this many past events.")] = 30,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Show the cluster's event history.
 
     Each event includes the requester and the reason, if known.
     """
     from appliance.cli.handlers.events import events
 
-    return events(follow, limit, output)
+    events(follow, limit, output)
 
 
 def dsn(  # noqa: C901
@@ -592,7 +593,7 @@ def dsn(  # noqa: C901
         ),
     ] = None,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Print a connection string for applications.
 
     By default, the string lists every member that runs PostgreSQL, so that clients find the primary after a failover.
@@ -612,7 +613,8 @@ def dsn(  # noqa: C901
     if write_ca is not None and not write_ca.strip():
         raise CommandError(Code.USAGE, f"--write-ca: {write_ca!r} is blank; name a file")
     if way is dsn.Via.ROUTER and not (all_sites or write_ca or member is not None):
-        return dsn.router("rw" if role is None else role, syntax or dsn.Form.URI, output, router, login, ca)
+        dsn.router("rw" if role is None else role, syntax or dsn.Form.URI, output, router, login, ca)
+        return
     if way is dsn.Via.ROUTER or router is not None or role == "session":
         message = "--router and --role session need --via router, which excludes --all-sites and --member"
         raise CommandError(Code.USAGE, message)
@@ -623,13 +625,15 @@ def dsn(  # noqa: C901
             raise CommandError(Code.USAGE, "--all-sites cannot be combined with a single member; use --role rw or ro")
         if way is not dsn.Via.MEMBERS:
             raise CommandError(Code.USAGE, f"--via {way} cannot be combined with a single member")
-        return dsn.one_member(named("--member", member), role, syntax, output, ca, login)
+        dsn.one_member(named("--member", member), role, syntax, output, ca, login)
+        return
     wanted = dsn.role_option("rw" if role is None else role)
     if not all_sites:
-        return dsn.dsn(wanted, syntax or dsn.Form.URI, output, ca, way, login)
+        dsn.dsn(wanted, syntax or dsn.Form.URI, output, ca, way, login)
+        return
     if way is not dsn.Via.MEMBERS:
         raise CommandError(Code.USAGE, f"--via {way} leads to the members of one site only; omit it with --all-sites")
-    return dsn.all_sites(wanted, syntax or dsn.Form.URI, output, ca, write_ca or "", login)
+    dsn.all_sites(wanted, syntax or dsn.Form.URI, output, ca, write_ca or "", login)
 
 
 def version(
@@ -640,8 +644,11 @@ def version(
         ),
     ] = None,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Print the version of this program, or of the members."""
     from appliance.cli.handlers import history as handler
 
-    return handler.member_versions(names, output) if names else handler.version(output)
+    if names:
+        handler.member_versions(names, output)
+    else:
+        handler.version(output)

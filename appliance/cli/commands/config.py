@@ -23,14 +23,14 @@ _Version = Annotated[
 
 
 @app.command()
-def show(version: _Version = None, defaults: _Defaults = False, output: Output = Format.TABLE) -> int:
+def show(version: _Version = None, defaults: _Defaults = False, output: Output = Format.TABLE) -> None:
     """Show the cluster configuration.
 
     Settings that are not listed have their default values. `config apply` reads the output of -o yaml and -o json.
     """
     from appliance.cli.handlers import config
 
-    return config.show(version, output, defaults=defaults)
+    config.show(version, output, defaults=defaults)
 
 
 @app.command()
@@ -40,14 +40,14 @@ def get(
     ],
     defaults: _Defaults = False,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Print the value of one setting.
 
     Without --defaults, fails with exit code 1 if the setting is not set, and names the default that applies.
     """
     from appliance.cli.handlers import config
 
-    return config.get(key, output, defaults=defaults)
+    config.get(key, output, defaults=defaults)
 
 
 @app.command("set")
@@ -61,7 +61,7 @@ def change(
         ),
     ],
     reason: Reason = "",
-) -> int:
+) -> None:
     """Change one or more settings atomically.
 
     Example: `appliance config set synchronous_mode=on postgresql.parameters.work_mem=64MB`. The result names what
@@ -69,19 +69,19 @@ def change(
     """
     from appliance.cli.handlers import config
 
-    return config.change(settings, reason, manner)
+    config.change(settings, reason, manner)
 
 
 @app.command()
 @run_options()
-def edit(manner: RunOptions, reason: Reason = "") -> int:
+def edit(manner: RunOptions, reason: Reason = "") -> None:
     """Edit the cluster configuration in a text editor.
 
     Uses $VISUAL, $EDITOR or vi, in that order. Requires a terminal.
     """
     from appliance.cli.handlers import config
 
-    return config.edit(reason, manner)
+    config.edit(reason, manner)
 
 
 @app.command()
@@ -97,18 +97,18 @@ def apply(
         ),
     ] = False,
     reason: Reason = "",
-) -> int:
+) -> None:
     """Merge settings from a file into the cluster configuration.
 
     A null value restores the setting's default.
     """
     from appliance.cli.handlers import config
 
-    return config.apply(file, replace, reason, manner)
+    config.apply(file, replace, reason, manner)
 
 
 @app.command()
-def validate(file: _File, output: Output = Format.TABLE) -> int:
+def validate(file: _File, output: Output = Format.TABLE) -> None:
     """Validate a configuration file without applying it.
 
     The file is treated as the whole cluster configuration, and PostgreSQL on each member checks the parameters. Fails
@@ -116,7 +116,7 @@ def validate(file: _File, output: Output = Format.TABLE) -> int:
     """
     from appliance.cli.handlers import config
 
-    return config.validate(file, output)
+    config.validate(file, output)
 
 
 @app.command()
@@ -128,22 +128,22 @@ def diff(
         int | None, typer.Argument(metavar="[VERSION]", help="Compare to this version. Default: the current one.")
     ] = None,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Compare two versions of the cluster configuration.
 
     Without arguments, shows the most recent change.
     """
     from appliance.cli.handlers import config
 
-    return config.diff(old, new, output)
+    config.diff(old, new, output)
 
 
 @app.command()
-def history(output: Output = Format.TABLE) -> int:
+def history(output: Output = Format.TABLE) -> None:
     """Show who changed which settings, when and why."""
     from appliance.cli.handlers import config
 
-    return config.history(output)
+    config.history(output)
 
 
 @app.command()
@@ -152,14 +152,14 @@ def rollback(
     manner: RunOptions,
     version: Annotated[int, typer.Argument(help="Restore this version, as listed by `appliance config history`.")],
     reason: Reason = "",
-) -> int:
+) -> None:
     """Restore an earlier version of the cluster configuration.
 
     The restored settings are saved as a new version.
     """
     from appliance.cli.handlers import config
 
-    return config.rollback(version, reason, manner)
+    config.rollback(version, reason, manner)
 
 
 @app.command()
@@ -177,15 +177,15 @@ def haproxy(
             help="Use this path to ca.crt on the HAProxy host, for health checks when `http.tls` is enabled.",
         ),
     ] = "",
-) -> int:
+) -> None:
     """Print a complete haproxy.cfg for this cluster."""
     from appliance.cli.handlers import proxies
 
-    return proxies.haproxy(primary_port, replica_port, ca)
+    proxies.haproxy(primary_port, replica_port, ca)
 
 
 @app.command()
-def pgbouncer() -> int:
+def pgbouncer() -> None:
     """Print a pgbouncer.ini for this host.
 
     Requires a `pgbouncer` section in node.yml. The node points PgBouncer at the current primary and pauses it during a
@@ -193,4 +193,4 @@ def pgbouncer() -> int:
     """
     from appliance.cli.handlers import proxies
 
-    return proxies.pgbouncer()
+    proxies.pgbouncer()

@@ -13,11 +13,11 @@ _Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the context.
 
 
 @app.command("list")
-def listed(output: Output = Format.TABLE) -> int:
+def listed(output: Output = Format.TABLE) -> None:
     """List the saved contexts and mark the current one."""
     from appliance.cli.client import contexts
 
-    return contexts.listed(output)
+    contexts.listed(output)
 
 
 @app.command()
@@ -30,7 +30,7 @@ def add(
     ca: Annotated[
         str, typer.Option(metavar="FILE", help="Verify HTTPS connections with this copy of the cluster's ca.crt.")
     ] = "",
-) -> int:
+) -> None:
     """Save a cluster's API URLs and credentials as a context.
 
     Replaces a context with the same name. If no context is selected and this host has no node, it becomes current.
@@ -40,11 +40,11 @@ def add(
 
     for url in filter(str.strip, urls.split(",")):
         node_url(url, "URL")
-    return contexts.add(name, urls, token_file, ca)
+    contexts.add(name, urls, token_file, ca)
 
 
 @app.command()
-def use(name: _Name) -> int:
+def use(name: _Name) -> None:
     """Select the current context.
 
     Commands use it unless --api, --config or $APPLIANCE_CONTEXT is given. Pass `none` as NAME to return to this host's
@@ -52,12 +52,12 @@ def use(name: _Name) -> int:
     """
     from appliance.cli.client import contexts
 
-    return contexts.use(name)
+    contexts.use(name)
 
 
 @app.command()
-def remove(name: _Name) -> int:
+def remove(name: _Name) -> None:
     """Delete a saved context."""
     from appliance.cli.client import contexts
 
-    return contexts.remove(name)
+    contexts.remove(name)

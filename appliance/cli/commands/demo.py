@@ -37,7 +37,7 @@ def up(
     router: Annotated[bool, typer.Option("--router", help="Add a router to the demo. It needs PgBouncer.")] = False,
     detach: Annotated[bool, typer.Option("--detach", help="Run the cluster in the background.")] = False,
     timeout: Timeout = "120s",
-) -> int:
+) -> None:
     """Start a demo cluster on the loopback interface.
 
     Ctrl-C stops the cluster and keeps its data. An existing demo starts again as it was created, ignoring --nodes and
@@ -51,7 +51,10 @@ def up(
     from appliance.cli.demo import up
 
     asked = up.Asked(nodes, ttl, seconds("--timeout", timeout), sites, citus or 0, router)
-    return up.detached(directory, asked) if detach else up.foreground(directory, asked)
+    if detach:
+        up.detached(directory, asked)
+    else:
+        up.foreground(directory, asked)
 
 
 @app.command()
@@ -72,14 +75,14 @@ def kill_primary(
             help="Simulate a host failure by killing all of the node's processes. The node restarts after 5 seconds.",
         ),
     ] = False,
-) -> int:
+) -> None:
     """Crash the primary by sending SIGKILL to its postmaster.
 
     In a Citus demo this is the coordinator's primary, or with --group N that of a worker group.
     """
     from appliance.cli.demo import kill
 
-    return kill.kill_primary(directory, host=host)
+    kill.kill_primary(directory, host=host)
 
 
 @app.command()
@@ -120,8 +123,8 @@ def load(
 def down(
     directory: Directory = "",
     keep: Annotated[bool, typer.Option("--keep", help="Stop the processes, but keep the data.")] = False,
-) -> int:
+) -> None:
     """Stop the demo cluster and delete its data."""
     from appliance.cli.demo import down
 
-    return down.down(directory, keep=keep)
+    down.down(directory, keep=keep)

@@ -64,7 +64,7 @@ def init(
             show_default=False,
         ),
     ] = None,
-) -> int:
+) -> None:
     """Write node.yml and certificates for each host.
 
     Creates a certificate authority (CA) and one directory per member, ready to copy to its host. Raft, PostgreSQL and
@@ -87,4 +87,4 @@ def init(
         http_port=http_port,
         strict=synchronous_mode_strict,
     )
-    return write.write(plan.plan(members, options), out or cluster, instance)
+    write.write(plan.plan(members, options), out or cluster, instance)

@@ -11,11 +11,11 @@ app = typer.Typer(help="List, add, tag or remove cluster members.", no_args_is_h
 
 
 @app.command("list")
-def list_members(output: Output = Format.TABLE) -> int:
+def list_members(output: Output = Format.TABLE) -> None:
     """List members with their roles, addresses and Raft votes."""
     from appliance.cli.handlers import members
 
-    return members.members(output)
+    members.members(output)
 
 
 @app.command()
@@ -30,7 +30,7 @@ def add(
     ] = "data",
     valid_for: Annotated[str, typer.Option(metavar="DURATION", help="Expire the join token after this time.")] = "1h",
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Create a join token for a new or replacement member.
 
     Prints the `appliance join` command to run on the new host. The token works once. Keep it as secret as a password.
@@ -39,7 +39,7 @@ def add(
     """
     from appliance.cli.handlers import join
 
-    return join.invite(name, role, valid_for, output)
+    join.invite(name, role, valid_for, output)
 
 
 @app.command()
@@ -55,14 +55,14 @@ def tag(
         ),
     ],
     reason: Reason = "",
-) -> int:
+) -> None:
     """Set tags on a member, such as nofailover=true.
 
     These tags override those in the member's node.yml. No restart is needed.
     """
     from appliance.cli.handlers.maintenance import tag
 
-    return tag(named("MEMBER", member), tags, reason, manner)
+    tag(named("MEMBER", member), tags, reason, manner)
 
 
 @app.command()
@@ -77,7 +77,7 @@ def remove(
         ),
     ] = False,
     reason: Reason = "",
-) -> int:
+) -> None:
     """Remove a member from the cluster permanently.
 
     Stop the member's node first. If the cluster has only two voters, use --force while both run and stop the node
@@ -85,4 +85,4 @@ def remove(
     """
     from appliance.cli.handlers import members
 
-    return members.remove(named("MEMBER", member), force, reason, manner)
+    members.remove(named("MEMBER", member), force, reason, manner)

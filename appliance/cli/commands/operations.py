@@ -12,14 +12,14 @@ schedule = typer.Typer(help="List or cancel scheduled switchovers and restarts."
 
 
 @app.command("list")
-def list_operations(output: Output = Format.TABLE) -> int:
+def list_operations(output: Output = Format.TABLE) -> None:
     """List the last 50 operations, newest first.
 
     Includes scheduled, running and finished operations.
     """
     from appliance.cli.handlers import history
 
-    return history.operations(output)
+    history.operations(output)
 
 
 @app.command()
@@ -28,11 +28,11 @@ def show(
         str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance operations list`.")
     ],
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Show an operation and its phases."""
     from appliance.cli.handlers import history
 
-    return history.operation(operation, output)
+    history.operation(operation, output)
 
 
 @app.command()
@@ -64,22 +64,22 @@ def cancel(
     operation: Annotated[
         str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance operations list`.")
     ],
-) -> int:
+) -> None:
     """Cancel a scheduled or running operation.
 
     No further steps are started. A switchover that has already stopped the primary runs to completion.
     """
     from appliance.cli.handlers import history, restart
 
-    return restart.cancel(history.operation_id(operation), manner)
+    restart.cancel(history.operation_id(operation), manner)
 
 
 @schedule.command("list")
-def list_scheduled(output: Output = Format.TABLE) -> int:
+def list_scheduled(output: Output = Format.TABLE) -> None:
     """List the operations scheduled with --at, earliest first."""
     from appliance.cli.handlers import history
 
-    return history.scheduled(output)
+    history.scheduled(output)
 
 
 @schedule.command("cancel")
@@ -89,8 +89,8 @@ def cancel_scheduled(
     operation: Annotated[
         str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance schedule list`.")
     ],
-) -> int:
+) -> None:
     """Cancel a scheduled operation."""
     from appliance.cli.handlers import history, restart
 
-    return restart.cancel(history.operation_id(operation), manner)
+    restart.cancel(history.operation_id(operation), manner)

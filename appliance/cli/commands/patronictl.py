@@ -91,14 +91,14 @@ def topology(
     return status.status(output, exit_code=False, draw=status.topology)
 
 
-def show_config(_cluster: Cluster = "", output: Output = Format.YAML) -> int:
+def show_config(_cluster: Cluster = "", output: Output = Format.YAML) -> None:
     """Print the cluster configuration without its version.
 
     The output is valid input for `appliance edit-config --replace`.
     """
     from appliance.cli.handlers import config
 
-    return config.show_document(output)
+    config.show_document(output)
 
 
 def edit_config(
@@ -117,7 +117,7 @@ def edit_config(
     quiet: Annotated[bool, typer.Option("--quiet", "-q", help="Do not list the changed settings.")] = False,
     yes: Annotated[bool, typer.Option("--force", "--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Change the cluster configuration, like `appliance config`.
 
     Without --set, --pg, --apply or --replace, opens an editor.
@@ -127,8 +127,9 @@ def edit_config(
     manner = RunOptions(yes, False, True, 0.0, output, quiet)
     given = [*(settings or ()), *(f"postgresql.parameters.{pair}" for pair in parameters or ())]
     if given or apply or replace:
-        return config.combine(replace, apply, given, manner)
-    return config.edit("", manner)
+        config.combine(replace, apply, given, manner)
+    else:
+        config.edit("", manner)
 
 
 def flush(
@@ -142,14 +143,14 @@ def flush(
     ] = "",
     yes: Annotated[bool, typer.Option("--force", "--yes", "-y", help="Do not ask for confirmation.")] = False,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Cancel all scheduled restarts or switchovers.
 
     The syntax is `appliance flush [CLUSTER] [MEMBER]... restart|switchover`.
     """
     from appliance.cli.handlers.restart import flush
 
-    return flush([cluster_or_event, member_or_event, *(rest or ())], role, RunOptions(yes, False, True, 0.0, output))
+    flush([cluster_or_event, member_or_event, *(rest or ())], role, RunOptions(yes, False, True, 0.0, output))
 
 
 def query(
@@ -175,7 +176,7 @@ def query(
     ] = "",
     watch: _Watch = False,
     every: _Every = "",
-) -> int:
+) -> None:
     """Run SQL on the primary or another member.
 
     Prints the result of the last statement. On a member's host, the default user is that of `bootstrap.application`.
@@ -185,4 +186,4 @@ def query(
 
     output = one_of("--format", Format, "table" if form == "pretty" else form)
     asked = handler.Query(handler.statements(command, file), named("--member", member), role, output, delimiter or "\t")
-    return handler.query(asked, handler.Login(user, database, password), _interval_s(watch, every))
+    handler.query(asked, handler.Login(user, database, password), _interval_s(watch, every))

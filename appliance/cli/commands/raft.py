@@ -11,14 +11,14 @@ app = typer.Typer(help="Inspect Raft, move its leader or recover a lost quorum."
 
 
 @app.command()
-def status(output: Output = Format.TABLE) -> int:
+def status(output: Output = Format.TABLE) -> None:
     """Show the Raft state of a running node.
 
     Includes the Raft leader, the term, each peer's log position and the journal's fsync latency.
     """
     from appliance.cli.handlers import raft
 
-    return raft.status(output)
+    raft.status(output)
 
 
 @app.command()
@@ -35,7 +35,7 @@ def transfer_leader(
             help="Make this member the Raft leader. Default: the other voter with the most complete log.",
         ),
     ] = None,
-) -> int:
+) -> None:
     """Transfer Raft leadership to another voting member.
 
     This does not move the PostgreSQL primary; use `appliance switchover` for that.
@@ -46,7 +46,7 @@ def transfer_leader(
     from appliance.cli.handlers import raft
     from appliance.cli.handlers.restart import candidate
 
-    return raft.transfer_leader(named("--to", candidate(names or (), to)), manner)
+    raft.transfer_leader(named("--to", candidate(names or (), to)), manner)
 
 
 @app.command()
@@ -58,14 +58,14 @@ def show(
         ),
     ] = "",
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Summarize the Raft log of a stopped node on this host.
 
     Changes nothing. Save the output of `-o json` to pass it to `appliance raft recover --with` on another host.
     """
     from appliance.cli.handlers import raft_recover
 
-    return raft_recover.show(directory, output)
+    raft_recover.show(directory, output)
 
 
 @app.command()
@@ -100,7 +100,7 @@ def recover(
     yes: Yes = False,
     dry_run: DryRun = False,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Recover the cluster after permanent loss of its quorum.
 
     Makes this host the only Raft voter. Stop the node process on every surviving host, then run this on the one with
@@ -113,4 +113,4 @@ def recover(
 
     lost = [named("--dead", name) for name in dead or []]
     manner = raft_recover.RecoverOptions(yes, dry_run, output, allow_data_loss)
-    return raft_recover.recover(copies or [], lost, named("--keep-data", data), manner)
+    raft_recover.recover(copies or [], lost, named("--keep-data", data), manner)

@@ -11,11 +11,11 @@ app = typer.Typer(help="Manage access tokens for the HTTP API.", no_args_is_help
 
 
 @app.command("list")
-def listed(output: Output = Format.TABLE) -> int:
+def listed(output: Output = Format.TABLE) -> None:
     """List the API tokens with their scopes and expiry times."""
     from appliance.cli.handlers import tokens
 
-    return tokens.listed(output)
+    tokens.listed(output)
 
 
 @app.command()
@@ -36,7 +36,7 @@ def create(
         ),
     ] = "",
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Create an API token and print it.
 
     The token cannot be shown again.
@@ -47,7 +47,7 @@ def create(
     """
     from appliance.cli.handlers import tokens
 
-    return tokens.create(name, right, valid_for, output)
+    tokens.create(name, right, valid_for, output)
 
 
 @app.command()
@@ -57,8 +57,8 @@ def revoke(
     token: Annotated[
         str, typer.Argument(metavar="NAME|ID", help="Name or ID of the token, as listed by `appliance tokens list`.")
     ],
-) -> int:
+) -> None:
     """Revoke an API token."""
     from appliance.cli.handlers import tokens
 
-    return tokens.revoke(token, manner)
+    tokens.revoke(token, manner)

@@ -75,7 +75,7 @@ def psql(
             "--superuser", help="Connect as postgres over this host's Unix socket. On a standby, add `--role any`."
         ),
     ] = False,
-) -> int:
+) -> None:
     """Open psql on the primary or a standby.
 
     Connects as the application user from `bootstrap.application` in node.yml, unless you name another. Run this on a
@@ -85,7 +85,7 @@ def psql(
     """
     from appliance.cli.handlers.psql import psql
 
-    return psql(role, superuser, user, arguments or [])
+    psql(role, superuser, user, arguments or [])
 
 
 def report(
@@ -102,7 +102,7 @@ def report(
         ),
     ] = False,
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Collect diagnostics in a ZIP file for troubleshooting.
 
     The file contains the cluster's state, history, configuration and node logs, and this host's node.yml and PostgreSQL
@@ -110,7 +110,7 @@ def report(
     """
     from appliance.cli.handlers.support_bundle import report
 
-    return report(file, output, with_statements=with_statements)
+    report(file, output, with_statements=with_statements)
 
 
 def check(
@@ -158,11 +158,11 @@ def check(
 
 def completion(
     shell: Annotated[str, typer.Argument(metavar="SHELL", help="Print the script for this shell: bash, zsh or fish.")],
-) -> int:
+) -> None:
     """Print a shell completion script.
 
     To enable completion in bash, run `eval "$(appliance completion bash)"`.
     """
     from appliance.cli.completion import script
 
-    return script(shell)
+    script(shell)

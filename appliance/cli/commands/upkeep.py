@@ -49,7 +49,7 @@ def rotate(
             "`appliance dsn --user ROLE`. Can be repeated.",
         ),
     ] = None,
-) -> int:
+) -> None:
     """Generate new passwords for replication and rewind, or for a role.
 
     Run this on the primary's host. Existing connections stay open. Offline members fetch the new passwords when they
@@ -61,7 +61,7 @@ def rotate(
     """
     from appliance.cli.handlers.passwords import rotate
 
-    return rotate(application, [*(names or ()), *(user or ())], manner)
+    rotate(application, [*(names or ()), *(user or ())], manner)
 
 
 def audit(
@@ -71,7 +71,7 @@ def audit(
     limit: Annotated[int, typer.Option(metavar="N", min=1, max=1000, help="Show at most this many records.")] = 100,
     kind: Annotated[str, typer.Option(metavar="KIND", help="Show all records, or only changes or denials.")] = "all",
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Show the changes and denials on all members.
 
     Each record names the token, the certificate or the user behind sudo. This needs the admin scope.
@@ -80,4 +80,4 @@ def audit(
 
     if kind not in {"all", "changes", "denials"}:
         raise CommandError(Code.USAGE, f"--kind: {kind!r} is not one of all, changes, denials")
-    return audit(None if since is None else seconds_ago("--since", since), limit, kind, output)
+    audit(None if since is None else seconds_ago("--since", since), limit, kind, output)

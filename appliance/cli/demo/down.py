@@ -17,11 +17,11 @@ from appliance.words import counted
 SUPERVISOR_LIMIT_S = 100.0
 
 
-def down(directory: str, *, keep: bool) -> int:
+def down(directory: str, *, keep: bool) -> None:
     place = chosen(directory)
     if not is_demo(place):
         say(sys.stderr, f"no demo in {place}: nothing to stop")
-        return Code.DONE
+        return
     layout = Layout.load(place)
     try:
         _end(layout)
@@ -32,7 +32,6 @@ def down(directory: str, *, keep: bool) -> int:
         message = f"the demo in {place} belongs to {owner}; run this as root or {owner}"
         raise CommandError(Code.NOT_ALLOWED, message) from None
     say(sys.stdout, f"kept {place}" if keep else f"removed {place}")
-    return Code.DONE
 
 
 def _end(layout: Layout) -> None:

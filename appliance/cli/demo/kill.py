@@ -15,11 +15,14 @@ from appliance.cli.term.output import say
 HOST_AWAY_S = 5.0
 
 
-def kill_primary(directory: str, *, host: bool) -> int:
+def kill_primary(directory: str, *, host: bool) -> None:
     layout = Layout.load(chosen(directory))
     node = _primary(layout)
     try:
-        return _kill_host(node) if host else _kill_postmaster(node)
+        if host:
+            _kill_host(node)
+        else:
+            _kill_postmaster(node)
     except (psutil.AccessDenied, PermissionError):
         owner = layout.directory.owner()
         message = f"this demo runs as user {owner}; run this as root or {owner}"
@@ -37,18 +40,16 @@ def _primary(layout: Layout) -> DemoNode:
     return node
 
 
-def _kill_postmaster(node: DemoNode) -> int:
+def _kill_postmaster(node: DemoNode) -> None:
     process = postmaster(node)
     if process is None:
         raise CommandError(Code.FAILED, f"PostgreSQL is not running in {node.data_dir}")
     process.kill()
     say(sys.stdout, f"killed the postmaster of primary {node.name}, pid {process.pid}")
-    return Code.DONE
 
 
-def _kill_host(node: DemoNode) -> int:
+def _kill_host(node: DemoNode) -> None:
     """Kill all of a node's processes. Write the hold file first, so that the supervisor delays the restart."""
     write(node.hold, f"{time.clock_gettime(time.CLOCK_BOOTTIME) + HOST_AWAY_S}")
     count = kill_all(node)
     say(sys.stdout, f"killed all {count} processes of primary {node.name}; the node restarts in {HOST_AWAY_S:g} s")
-    return Code.DONE

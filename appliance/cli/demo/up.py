@@ -53,7 +53,7 @@ class Asked:
     router: bool = False
 
 
-def foreground(directory: str, asked: Asked) -> int:
+def foreground(directory: str, asked: Asked) -> None:
     """Run the demo until a signal stops it. All of its processes have exited on return."""
     place = chosen(directory)
     # Compare before dropping privileges: root and the run user have different default directories.
@@ -64,7 +64,6 @@ def foreground(directory: str, asked: Asked) -> int:
         layout = _layout(place, asked, ports)
         _supervise(layout, _router(layout, asked, ports), asked.timeout_s, default=default)
     say(sys.stderr, f"stopped; the data is in {place}: `demo up` starts it again, `demo down` removes it")
-    return Code.DONE
 
 
 def _prepare(place: Path, asked: Asked) -> None:
@@ -385,7 +384,7 @@ def _command() -> str:
     return str(beside) if shutil.which("appliance") is None and beside.exists() else "appliance"
 
 
-def detached(directory: str, asked: Asked) -> int:
+def detached(directory: str, asked: Asked) -> None:
     """Run `demo up` in the background and return when the cluster is ready."""
     place = chosen(directory)
     _prepare(place, asked)
@@ -410,7 +409,6 @@ def detached(directory: str, asked: Asked) -> int:
         raise
     _announce(Layout.load(place), default=place == default_directory())
     say(sys.stderr, f"the supervisor runs as pid {child.pid} and logs to {log}")
-    return Code.DONE
 
 
 def _wait_ready(place: Path, child: subprocess.Popen[bytes], bar: Bar) -> None:

@@ -8,14 +8,13 @@ from urllib.parse import urlencode
 
 from appliance.cli.client.api import Document, connect
 from appliance.cli.client.http import sudo_user
-from appliance.cli.term.exits import Code
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.node.audit import files
 from appliance.node.runtime.clock import wall_time
 from appliance.status.audit import AuditRecord, other_login_uid, with_person
 
 
-def audit(since_s: float | None, limit: int, kind: str, output: Format) -> int:
+def audit(since_s: float | None, limit: int, kind: str, output: Format) -> None:
     query = {"limit": str(limit), "kind": kind}
     if since_s is not None:
         query["after"] = wall_time(since_s)
@@ -24,7 +23,6 @@ def audit(since_s: float | None, limit: int, kind: str, output: Format) -> int:
         say(sys.stderr, f"appliance: {member} is unreachable; its records are not included")
     header = ["WHEN", "MEMBER", "BY", "ACTION", "OUTCOME", "DETAILS"]
     emit(found["records"], Table(header, [_row(record) for record in found["records"]]), output)
-    return Code.DONE
 
 
 def _row(record: Document) -> list[str]:

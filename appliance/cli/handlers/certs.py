@@ -27,7 +27,7 @@ _SHOWN = 16
 """How many characters of a fingerprint or CA name to show. They are only used for comparison."""
 
 
-def init(cluster: str, directory: str, valid_for: str) -> int:
+def init(cluster: str, directory: str, valid_for: str) -> None:
     name, place = _name("--cluster", cluster), Path(directory)
     with _explained():
         made = certificates.make_authority(place, name, _life(valid_for))
@@ -36,7 +36,6 @@ def init(cluster: str, directory: str, valid_for: str) -> int:
         sys.stderr,
         f"keep {place / CA_KEY} as secret as a password: anyone who has it can issue certificates for this cluster",
     )
-    return Code.DONE
 
 
 def issue(
@@ -48,7 +47,7 @@ def issue(
     *,
     replace: bool,
     ignore_links: bool = False,
-) -> int:
+) -> None:
     name, place = _name("MEMBER", member), Path(out or directory)
     with _explained():
         _expect_links(Path(directory) / CA, Path(directory) / CA_KEY, ignore=ignore_links)
@@ -57,10 +56,9 @@ def issue(
     say(sys.stdout, f"issued {place / name}.crt and .key for {name} ({shown}), valid until {_until(made)}")
     if not hosts:
         say(sys.stderr, f"no --host given: standbys and clients that verify the host name must connect to {name}")
-    return Code.DONE
 
 
-def show(files: Sequence[str], output: Format) -> int:
+def show(files: Sequence[str], output: Format) -> None:
     """Show the given certificate files, or by default those that this host's node uses."""
     paths = [Path(file) for file in files] or [path for _, tls in _nodes() for path in (tls.cert, tls.ca)]
     with _explained():
@@ -68,7 +66,6 @@ def show(files: Sequence[str], output: Format) -> int:
     rows = [_row(each) for each in found]
     header = ["NAME", "CLUSTER", "SIGNED BY", "FROM", "UNTIL", "RENEW AT", "STATE", "SHA-256", "FILE"]
     emit([asdict(each) for each in found], Table(header, rows), output)
-    return Code.DONE
 
 
 def _row(found: Described) -> list[str]:
@@ -88,7 +85,7 @@ def _short(name: str) -> str:
     return name[:_SHOWN] if name.startswith("ca-") else name
 
 
-def renew(*, ignore_links: bool = False) -> int:
+def renew(*, ignore_links: bool = False) -> None:
     """Renew the certificate of every node that --config selects."""
     for config, tls in _nodes():
         with _explained():
@@ -100,7 +97,6 @@ def renew(*, ignore_links: bool = False) -> int:
         record_local(config.name, config.state_dir, "certs renew")
         say(sys.stdout, f"renewed {tls.cert} for {made.member}, valid until {_until(made)}")
     say(sys.stderr, "a running node uses the new certificate for new connections; no restart is needed")
-    return Code.DONE
 
 
 def _renew_through_peer(config: NodeConfig, tls: TlsSection, *, ignore_links: bool) -> Described:
@@ -118,7 +114,7 @@ def _renew_through_peer(config: NodeConfig, tls: TlsSection, *, ignore_links: bo
     return certificates.install(tls, renewed)
 
 
-def begin_rotation(directory: str, valid_for: str) -> int:
+def begin_rotation(directory: str, valid_for: str) -> None:
     place = Path(directory)
     with _explained():
         made = certificates.begin_rotation(place, _life(valid_for))
@@ -132,10 +128,9 @@ def begin_rotation(directory: str, valid_for: str) -> int:
         f"then run `appliance certs rotate-ca finish --dir {shlex.quote(str(place))}`"
         f" and copy {place / CA} to every node again",
     )
-    return Code.DONE
 
 
-def finish_rotation(directory: str, left_out: Sequence[str], *, unasked: bool, ignore_links: bool = False) -> int:
+def finish_rotation(directory: str, left_out: Sequence[str], *, unasked: bool, ignore_links: bool = False) -> None:
     place = Path(directory)
     with _explained():
         authority = certificates.next_authority(place, left_out)
@@ -144,7 +139,6 @@ def finish_rotation(directory: str, left_out: Sequence[str], *, unasked: bool, i
             _expect_links(place / CA, place / CA_KEY, ignore=ignore_links)
         made = certificates.finish_rotation(place)
     say(sys.stdout, f"{place / CA} now contains only {made.member}, valid until {_until(made)}; copy it to every node")
-    return Code.DONE
 
 
 def _expect_links(ca: Path, key: Path, *, ignore: bool) -> None:

@@ -34,22 +34,20 @@ _PATH = "/api/v1/config"
 _CHANGES_LISTED = 8
 
 
-def show(version: int | None, output: Format, *, defaults: bool = False) -> int:
+def show(version: int | None, output: Format, *, defaults: bool = False) -> None:
     body = _get() if version is None else _version(version)
     if defaults:
         body = {**body, "document": _with_defaults(body["document"])}
     emit(body, _table(body["document"]), output)
-    return Code.DONE
 
 
-def show_document(output: Format) -> int:
+def show_document(output: Format) -> None:
     """Show the configuration without its version, in the form that `apply` reads."""
     document = _get()["document"]
     emit(document, _table(document), output)
-    return Code.DONE
 
 
-def get(key: str, output: Format, *, defaults: bool = False) -> int:
+def get(key: str, output: Format, *, defaults: bool = False) -> None:
     """Print one setting. Fail with exit code 1 if it is not set, or exit code 2 if the key is unknown."""
     if not any(f"{key}.".startswith(f"{known}.") or known.startswith(f"{key}.") for known in KNOWN_KEYS):
         raise CommandError(Code.USAGE, unknown_setting(key))
@@ -64,7 +62,6 @@ def get(key: str, output: Format, *, defaults: bool = False) -> int:
             applies = f"; `appliance psql -c 'SHOW {_parts(key)[-1]}'` prints the value in force"
         raise CommandError(Code.FAILED, f"{key} is not set in the cluster configuration; the default applies{applies}")
     emit(value, Table([key], [[as_typed(value)]]), output, text=[as_typed(value)])
-    return Code.DONE
 
 
 def _find(value: object, key: str) -> object:
@@ -83,7 +80,7 @@ def _with_defaults(document: Mapping[str, object]) -> Mapping[str, object]:
         raise CommandError(Code.FAILED, f"cannot derive the defaults: {error}; use the members' version") from None
 
 
-def history(output: Format) -> int:
+def history(output: Format) -> None:
     """Print who changed what, newest first. Secrets are hidden from every scope; `config diff` shows them."""
     versions = _history()
     documents = {0: {}} | {entry["version"]: entry["document"] for entry in versions}
@@ -100,7 +97,6 @@ def history(output: Format) -> int:
             text.append(f"    and {more} more; see `appliance config history -o yaml`")
     wide = [[*row, "; ".join(_described(entry))] for row, entry in zip(rows, listed, strict=True)]
     emit(listed, Table([*header, "CHANGES"], wide), output, text=[*text, *layout.note])
-    return Code.DONE
 
 
 def _changes_in(version: int, documents: Mapping[int, Mapping[str, object]]) -> list[dict[str, str]] | None:
@@ -119,7 +115,7 @@ def _described(entry: Mapping[str, Any]) -> list[str]:
     return [f"{each['setting']}: {each['old']} -> {each['new']}" for each in entry["changes"]]
 
 
-def diff(old: int | None, new: int | None, output: Format) -> int:
+def diff(old: int | None, new: int | None, output: Format) -> None:
     """Compare two versions. By default, show the most recent change."""
     versions = [entry["version"] for entry in _history()]
     to = _version(new if new is not None else versions[-1])
@@ -131,35 +127,34 @@ def diff(old: int | None, new: int | None, output: Format) -> int:
         Table(["SETTING", *names], changed),
         output,
     )
-    return Code.DONE
 
 
-def change(settings: Sequence[str], reason: str, manner: RunOptions) -> int:
+def change(settings: Sequence[str], reason: str, manner: RunOptions) -> None:
     """Apply KEY=VALUE settings. Fail with exit code 7 after a concurrent change, or exit code 4 if refused."""
     patch = patch_of(settings)
     declared.refuse_repeated_drops(connect(), config_input.convert(patch).document)
-    return _change("config set", [(patch, False)], reason, manner)
+    _change("config set", [(patch, False)], reason, manner)
 
 
-def apply(file: str, whole: bool, reason: str, manner: RunOptions) -> int:
+def apply(file: str, whole: bool, reason: str, manner: RunOptions) -> None:
     """Merge a file into the configuration, or replace the configuration if `whole` is set."""
-    return _change("config apply", [(_read(file, whole=whole), whole)], reason, manner)
+    _change("config apply", [(_read(file, whole=whole), whole)], reason, manner)
 
 
-def combine(replacement: str, file: str, settings: Sequence[str], manner: RunOptions) -> int:
+def combine(replacement: str, file: str, settings: Sequence[str], manner: RunOptions) -> None:
     """Make one change from a replacement, a file to merge and KEY=VALUE settings, in that order. Each may be empty."""
     files = [(_read(name, whole=whole), whole) for name, whole in ((replacement, True), (file, False)) if name]
-    return _change("config apply" if files else "config set", [*files, (patch_of(settings), False)], "", manner)
+    _change("config apply" if files else "config set", [*files, (patch_of(settings), False)], "", manner)
 
 
-def _change(what: str, steps: Sequence[tuple[Mapping[str, object], bool]], reason: str, manner: RunOptions) -> int:
+def _change(what: str, steps: Sequence[tuple[Mapping[str, object], bool]], reason: str, manner: RunOptions) -> None:
     held = _get()
     document = held["document"]
     for given, whole in steps:
         document = _converted(document, given, whole=whole)
         repeated = declared.repeated_drops(held["document"], config_input.convert(given).document)
         say(sys.stderr, *(escaped(f"note: {line}") for line in repeated))
-    return _propose(what, held, document, reason, manner)
+    _propose(what, held, document, reason, manner)
 
 
 def _converted(present: Mapping[str, object], given: Mapping[str, object], *, whole: bool) -> Mapping[str, object]:
@@ -171,25 +166,24 @@ def _converted(present: Mapping[str, object], given: Mapping[str, object], *, wh
     return converted.document
 
 
-def validate(file: str, output: Format) -> int:
+def validate(file: str, output: Format) -> None:
     """Check a file as a complete configuration. Fail with exit code 4 if it would be refused."""
     document = _converted({}, _read(file, whole=True), whole=True)
     answer = connect().change(_PATH, document, dry_run=True, based_on=_etag(_get()), method="PUT")
     emit_checks("config validate", answer, output)
-    return Code.DONE
 
 
-def rollback(version: int, reason: str, manner: RunOptions) -> int:
+def rollback(version: int, reason: str, manner: RunOptions) -> None:
     reason = reason or f"{ROLLBACK_REASON}{version}"
     if is_redacted(_version(version)["document"]):  # the node would keep the current secrets, not those of that version
         raise CommandError(Code.NOT_ALLOWED, f"version {version} has hidden values; use a token with scope admin")
     held, earlier = _get(), _version(version)["document"]
     for key in declared.dropped_by(held["document"], earlier):
         say(sys.stderr, escaped(f"note: {key}: left out, because a rollback does not repeat a drop"))
-    return _propose("config rollback", held, declared.without_old_drops(held["document"], earlier), reason, manner)
+    _propose("config rollback", held, declared.without_old_drops(held["document"], earlier), reason, manner)
 
 
-def edit(reason: str, manner: RunOptions) -> int:
+def edit(reason: str, manner: RunOptions) -> None:
     """Open the configuration in an editor, then show and confirm the result like any other change."""
     if not sys.stdin.isatty():
         raise CommandError(Code.REFUSED, "config edit needs a terminal; use `config set` or `config apply` instead")
@@ -197,7 +191,7 @@ def edit(reason: str, manner: RunOptions) -> int:
     text = yaml.safe_dump(_editable(held["document"]), sort_keys=False, allow_unicode=True) if held["document"] else ""
     head = f"# Version {held['version']}. Omitted keys use defaults; see docs/reference/cluster-configuration.md.\n"
     edited = _document(lambda: _edited(head + text), "the edited text", may_be_empty=not text)
-    return _propose("config edit", held, _converted({}, edited, whole=True), reason, manner)
+    _propose("config edit", held, _converted({}, edited, whole=True), reason, manner)
 
 
 def _editable(section: Mapping[str, object], *, parameters: bool = False) -> dict[str, object]:
@@ -227,13 +221,13 @@ def _edited(text: str) -> bytes:
 
 def _propose(
     what: str, held: Mapping[str, Any], document: Mapping[str, object], reason: str, manner: RunOptions
-) -> int:
+) -> None:
     """Show the differences, ask for confirmation, and replace the configuration if it is still at version `held`."""
     changed = changes(held["document"], document)
     if not changed:
         text = [f"nothing to change in version {held['version']}", *config_outcome.still_waiting(connect())]
         emit(held, _table(held["document"]), manner.output, text=text)
-        return Code.DONE
+        return
     if not manner.quiet:
         say(sys.stderr, *(escaped(f"  {key}: {old} -> {new}") for key, old, new in changed))
     say(sys.stderr, *map(escaped, declared.new_warnings(held["document"], document)))
@@ -253,7 +247,6 @@ def _propose(
         if manner.output is not Format.TABLE and len(done) > 1 and not manner.quiet:
             say(sys.stderr, *map(escaped, done))
         emit(answer.body, _table(answer.body["document"]), manner.output, text=done)
-    return Code.DONE
 
 
 def _history() -> Sequence[Mapping[str, Any]]:

@@ -113,7 +113,7 @@ def role_option(text: str) -> Role:
         raise CommandError(Code.USAGE, f"{problem}; select a database user with --user") from None
 
 
-def dsn(role: Role, form: Form, output: Format, ca: str, via: Via, login: Login) -> int:
+def dsn(role: Role, form: Form, output: Format, ca: str, via: Via, login: Login) -> None:
     """Print a connection string. `ca` is a path on the client."""
     target = find_target()
     view = Client(target.endpoints).cluster()
@@ -123,10 +123,10 @@ def dsn(role: Role, form: Form, output: Format, ca: str, via: Via, login: Login)
     application = _printable(target, view, form, via, login)
     if via is Via.PGBOUNCER:
         application = _pooled(application, form, view, "poolers_unprotected")
-    return _print(hosts, application, role, form, output, ca)
+    _print(hosts, application, role, form, output, ca)
 
 
-def router(role: str, form: Form, output: Format, listen: str | None, login: Login, ca: str) -> int:
+def router(role: str, form: Form, output: Format, listen: str | None, login: Login, ca: str) -> None:
     """Print a string with only TLS options: the router finds the primary, verifies it, and ends lost connections.
 
     `ca` is the path on the client of the CA that has signed the router's own certificate.
@@ -157,7 +157,7 @@ def router(role: str, form: Form, output: Format, listen: str | None, login: Log
     plain = replace(application, ca="", options=options)
     if role != "session":
         plain = _pooled(plain, form, view, "routers_unprotected")
-    return _print([(host, port + _ROUTER_PORTS[role])], plain, Role.RW, form, output, ca)
+    _print([(host, port + _ROUTER_PORTS[role])], plain, Role.RW, form, output, ca)
 
 
 def _other_port(role: str, port: int) -> str:
@@ -179,7 +179,7 @@ def _pooled(application: Application, form: Form, view: Document, field: str) ->
     return application
 
 
-def all_sites(role: Role, form: Form, output: Format, ca: str, bundle: str, login: Login) -> int:
+def all_sites(role: Role, form: Form, output: Format, ca: str, bundle: str, login: Login) -> None:
     """Print a connection string for both sites, the primary site first. `bundle` is a file to write their CAs to."""
     target = find_target()
     view = Client(target.endpoints).cluster()
@@ -194,10 +194,10 @@ def all_sites(role: Role, form: Form, output: Format, ca: str, bundle: str, logi
         hint = "write the CAs of both sites to one file with --write-ca FILE, or name such a file with --ca"
         raise CommandError(Code.USAGE, message, [hint])
     hosts = own + theirs if view["site"]["role"] == "primary" else theirs + own
-    return _print(hosts, application, role, form, output, ca or (bundle and os.path.abspath(bundle)))
+    _print(hosts, application, role, form, output, ca or (bundle and os.path.abspath(bundle)))
 
 
-def one_member(name: str, role: str | None, form: Form | None, output: Format, ca: str, login: Login) -> int:
+def one_member(name: str, role: str | None, form: Form | None, output: Format, ca: str, login: Login) -> None:
     """Print the address of one member like `patronictl dsn`, or with `form` a whole connection string for it."""
     target = find_target()
     view = Client(target.endpoints).cluster()
@@ -205,10 +205,10 @@ def one_member(name: str, role: str | None, form: Form | None, output: Format, c
     host, port = member["host"], member["port"]
     if form is not None or login != Login():
         form = form or Form.KV
-        return _print([(host, port)], _printable(target, view, form, Via.MEMBERS, login), Role.ANY, form, output, ca)
+        _print([(host, port)], _printable(target, view, form, Via.MEMBERS, login), Role.ANY, form, output, ca)
+        return
     table = Table(["HOST", "PORT"], [[host, str(port)]])
     emit({"host": host, "port": str(port)}, table, output, text=[f"host={_quoted(host)} port={port}"])
-    return Code.DONE
 
 
 def find_member(view: Document, name: str, role: str | None) -> Document:
@@ -305,7 +305,7 @@ def own_certificate(view: Document, configs: Sequence[Path]) -> Mapping[str, str
 
 def _print(
     hosts: Sequence[tuple[str, int]], application: Application, role: Role, form: Form, output: Format, ca: str
-) -> int:
+) -> None:
     if application.hint:
         say(sys.stderr, f"appliance: {application.hint}")
     if ca:
@@ -315,7 +315,6 @@ def _print(
     document = {"dsn": write_uri(hosts, application, role), **_pairs(hosts, application, role)}
     table = Table([key.upper() for key in document], [list(document.values())])
     emit(document, table, output, text=render(hosts, application, role, form))
-    return Code.DONE
 
 
 def _by_way_of(via: Via, role: Role, hosts: list[tuple[str, int]], config: NodeConfig) -> list[tuple[str, int]]:

@@ -3,13 +3,13 @@
 import time
 
 from appliance.cli.client.api import Client, Document, connect
-from appliance.cli.term.exits import Code, CommandError
+from appliance.cli.term.exits import CommandError
 from appliance.cli.term.output import Format, Table, emit
 
 LOOK_S = 0.5
 
 
-def events(follow: bool, limit: int, output: Format) -> int:
+def events(follow: bool, limit: int, output: Format) -> None:
     """Print events. `follow` continues until interrupted, on any node: event numbers are the same on all."""
     client = connect()
     found = _since(client, 0)[-limit:]
@@ -25,7 +25,6 @@ def events(follow: bool, limit: int, output: Format) -> int:
             after = event["number"]
             table = _table([event], whole=True)
             emit(event, table, output, text=table.lines()[1:])
-    return Code.DONE
 
 
 def _since(client: Client, after: int) -> list[Document]:

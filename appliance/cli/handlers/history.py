@@ -16,7 +16,7 @@ _OPERATION_ID = re.compile(r"[A-Za-z0-9._:-]{1,128}")
 _LOSS_CAUSES = {"promotion": "promotion", "recovery": "`raft recover`", "other_site": "see the other site"}
 
 
-def history(output: Format, limit: int) -> int:
+def history(output: Format, limit: int) -> None:
     """Print the changes of primary, newest first. Each reason is shown exactly as recorded."""
     document = connect().read("/api/v1/history")
     entries = list(reversed(document["history"]))[:limit]
@@ -28,7 +28,6 @@ def history(output: Format, limit: int) -> int:
         for e in entries
     ]
     emit(entries, Table(["WHEN", "EPOCH", "TL", "CHANGE", "FROM", "TO", "LOST", "REASON"], rows), output)
-    return Code.DONE
 
 
 def _lost(entry: Document) -> str:
@@ -42,13 +41,12 @@ def _lost(entry: Document) -> str:
     return f"{much} ({_LOSS_CAUSES[loss['cause']]})" if loss["cause"] in _LOSS_CAUSES else much
 
 
-def operations(output: Format) -> int:
+def operations(output: Format) -> None:
     listed = list(reversed(connect().read("/api/v1/operations")["operations"]))
     emit(listed, operation_table(listed), output)
-    return Code.DONE
 
 
-def scheduled(output: Format) -> int:
+def scheduled(output: Format) -> None:
     """Print the scheduled operations, earliest first."""
     waiting = [o for o in connect().read("/api/v1/operations")["operations"] if o["phase"] == "scheduled"]
     waiting.sort(key=lambda operation: operation["due_unix_s"])
@@ -56,7 +54,6 @@ def scheduled(output: Format) -> int:
         [o["id"], o["kind"], _moment(o["due_unix_s"]), whom(o), o["requester"], o["reason"] or "-"] for o in waiting
     ]
     emit(waiting, Table(["ID", "KIND", "WHEN", "TARGET", "BY", "REASON"], rows), output)
-    return Code.DONE
 
 
 def _moment(unix_s: float) -> str:
@@ -76,22 +73,20 @@ def operation_id(name: str) -> str:
     return name
 
 
-def operation(name: str, output: Format) -> int:
+def operation(name: str, output: Format) -> None:
     path = f"/api/v1/operations/{operation_id(name)}"
     found = connect().read(path)
     header = f"{found['kind']} {found['id']}: {found['phase']}  {found['message']}".rstrip()
     marks = [f"  {mark['at']}  {mark['phase']}  {mark['detail']}".rstrip() for mark in found["marks"]]
     emit(found, operation_table([found]), output, text=[header, *marks])
-    return Code.DONE
 
 
-def version(output: Format) -> int:
+def version(output: Format) -> None:
     document = {"appliance": __version__, "python": platform.python_version()}
     emit(document, Table(["VERSION", "PYTHON"], [list(document.values())]), output, text=[f"appliance {__version__}"])
-    return Code.DONE
 
 
-def member_versions(names: Sequence[str], output: Format) -> int:
+def member_versions(names: Sequence[str], output: Format) -> None:
     """Print the versions that the named members last reported. The cluster's name alone selects all members."""
     view, names = connect().cluster(), without_cluster(names)
     with_role(view, "", names)  # refuses unknown names
@@ -104,7 +99,6 @@ def member_versions(names: Sequence[str], output: Format) -> int:
     table = Table(["MEMBER", "APPLIANCE", "POSTGRESQL"], rows)
     document = {"appliance": __version__, "python": platform.python_version(), "members": members}
     emit(document, table, output, text=[f"appliance {__version__}", "", *table.lines()])
-    return Code.DONE
 
 
 def _release(number: int | None) -> str | None:

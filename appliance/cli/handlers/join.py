@@ -45,7 +45,7 @@ class Here:
     hosts: tuple[str, ...]
 
 
-def invite(name: str, role: str, valid_for: str, output: Format) -> int:
+def invite(name: str, role: str, valid_for: str, output: Format) -> None:
     body = {"name": name, "role": role, "valid_for": valid_for}
     client = connect()
     members = {member["name"] for member in client.cluster()["members"]} if output is Format.TABLE else set()
@@ -64,10 +64,9 @@ def invite(name: str, role: str, valid_for: str, output: Format) -> int:
         say(sys.stderr, f"If {name} has no node.yml yet, add --address HOST:PORT with its Raft address.")
         if name in members:
             say(sys.stderr, f"{name} is already a member. The node that joins with this token replaces it.")
-    return Code.DONE
 
 
-def join(token: str, here: Here, timeout_s: float) -> int:
+def join(token: str, here: Here, timeout_s: float) -> None:
     """Join this host to a cluster. Every step is idempotent, so the command can be repeated after an error."""
     try:
         invitation = decode(read_token(token))
@@ -97,7 +96,6 @@ def join(token: str, here: Here, timeout_s: float) -> int:
         sys.stderr, *(escaped(f"appliance: {path}: {line}") for line in _left_to_do(path, joined, is_new=known is None))
     )
     say(sys.stdout, f"{invitation.member} is a member of {joined.cluster}; now start its node process")
-    return Code.DONE
 
 
 def _host(invitation: JoinTicket, known: NodeConfig | None) -> Host:

@@ -17,25 +17,23 @@ from appliance.status.config_changes import as_typed
 from appliance.words import utc_datetime
 
 
-def pause(for_: str, reason: str, manner: RunOptions) -> int:
+def pause(for_: str, reason: str, manner: RunOptions) -> None:
     question = "Pause the cluster? Automatic failover and PostgreSQL restarts are disabled until it is resumed."
     view = submit(
         ChangeRequest("pause", "/api/v1/pause", {"for": for_, "reason": reason}, question, method="PUT"), manner
     )
     if view is not None:
         _report(view, f"✓ paused{_end(view['pause'])}; run `appliance resume` to end the pause", manner)
-    return Code.DONE
 
 
-def resume(manner: RunOptions) -> int:
+def resume(manner: RunOptions) -> None:
     question = "Resume the cluster?"
     view = submit(ChangeRequest("resume", "/api/v1/pause", {}, question, method="DELETE"), manner)
     if view is not None:
         _report(view, "✓ resumed: automatic failover and restarts are enabled", manner)
-    return Code.DONE
 
 
-def begin_maintenance(member: str, for_: str, reason: str, manner: RunOptions) -> int:
+def begin_maintenance(member: str, for_: str, reason: str, manner: RunOptions) -> None:
     """Start maintenance and wait until the member can be stopped.
 
     On timeout, fail with exit code 5. The Raft leader keeps trying.
@@ -43,7 +41,7 @@ def begin_maintenance(member: str, for_: str, reason: str, manner: RunOptions) -
     path, question = _path(member, "maintenance"), f"Take {member} out of service for maintenance?"
     view = submit(ChangeRequest("maintenance", path, {"for": for_, "reason": reason}, question, method="PUT"), manner)
     if view is None:
-        return Code.DONE
+        return
     if manner.wait and not _may_stop(connect(), member, manner.timeout_s):
         message = f"{member} is in maintenance but is still the primary or a synchronous standby"
         raise CommandError(Code.UNKNOWN, f"{message}; see `appliance status`")
@@ -54,10 +52,9 @@ def begin_maintenance(member: str, for_: str, reason: str, manner: RunOptions) -
     if for_:
         say(sys.stderr, f"  the maintenance ends by itself after {for_}, even if {member} is not back")
     _report(view, f"✓ {member} {state}; run `appliance maintenance off {member}` when it is back", manner)
-    return Code.DONE
 
 
-def end_maintenance(member: str, manner: RunOptions) -> int:
+def end_maintenance(member: str, manner: RunOptions) -> None:
     question = f"Put {member} back into service?"
     view = submit(ChangeRequest("maintenance", _path(member, "maintenance"), {}, question, method="DELETE"), manner)
     if view is not None:
@@ -66,14 +63,13 @@ def end_maintenance(member: str, manner: RunOptions) -> int:
         if state not in {"running", "streaming"} and not _is_witness_up(view, member):
             line = f"✓ the maintenance of {member} has ended, but its state is {state}; see `appliance status`"
         _report(view, line, manner)
-    return Code.DONE
 
 
 def _is_witness_up(view: Document, member: str) -> bool:
     return any(m["name"] == member and m["role"] == "witness" and m["state"] != "unknown" for m in view["members"])
 
 
-def tag(member: str, settings: Sequence[str], reason: str, manner: RunOptions) -> int:
+def tag(member: str, settings: Sequence[str], reason: str, manner: RunOptions) -> None:
     body = {"tags": _tags(settings), "reason": reason}
     change = ChangeRequest("tags", _path(member, "tags"), body, f"Change the tags of {member}?", method="PATCH")
     view = submit(change, manner)
@@ -84,7 +80,6 @@ def tag(member: str, settings: Sequence[str], reason: str, manner: RunOptions) -
             Table(["TAG", "VALUE"], [[name, as_typed(value)] for name, value in sorted(tags.items())]),
             manner.output,
         )
-    return Code.DONE
 
 
 def _report(view: Document, line: str, manner: RunOptions) -> None:

@@ -12,11 +12,10 @@ from appliance.cli.term.output import Format, Table, emit
 from appliance.cli.term.progress import waiting
 
 
-def members(output: Format) -> int:
+def members(output: Format) -> None:
     """List every member in the cluster state or in the Raft configuration."""
     view = connect().cluster()
     emit(view["members"], _table(view), output)
-    return Code.DONE
 
 
 def _table(view: Document) -> Table:
@@ -33,7 +32,7 @@ def _member(member: Mapping[str, Any]) -> list[str]:
     return [member["name"], member["kind"], member["state"], postgres, raft["address"], raft["role"] or "none"]
 
 
-def remove(name: str, force: bool, reason: str, manner: RunOptions) -> int:
+def remove(name: str, force: bool, reason: str, manner: RunOptions) -> None:
     """Remove a member and wait until it has left Raft.
 
     On timeout, fail with exit code 5. The Raft leader keeps trying.
@@ -43,7 +42,7 @@ def remove(name: str, force: bool, reason: str, manner: RunOptions) -> int:
     client = connect()
     answer = request(client, ChangeRequest("removal", "/api/v1/removals", body, question), manner)
     if answer is None:
-        return Code.DONE
+        return
     if manner.wait and not _gone(client, name, manner.timeout_s):
         message = f"{name} was removed from the cluster but is still a Raft peer; see `appliance status`"
         raise CommandError(Code.UNKNOWN, message)
@@ -51,7 +50,6 @@ def remove(name: str, force: bool, reason: str, manner: RunOptions) -> int:
     if not manner.wait:
         line += "; it may still be a Raft voter, see `appliance members list`"
     emit(answer.body, Table(["MEMBER"], [[name]]), manner.output, text=[line])
-    return Code.DONE
 
 
 @waiting("waiting for the member to leave")

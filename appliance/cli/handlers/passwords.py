@@ -47,7 +47,7 @@ _LOOK_S = 0.2
 _POOLERS_S = 5.0
 
 
-def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> int:
+def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> None:
     client = connect()
     config = _of_the_primary(client)
     _expect_own_file(config)
@@ -61,7 +61,7 @@ def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> int:
     reload = ChangeRequest(_WHAT, "/api/v1/reloads", {"members": [config.name], "reason": "new passwords"}, "")
     if manner.dry_run:
         request(client, reload, manner)
-        return Code.DONE
+        return
     if not manner.yes:
         expect_terminal(_WHAT)
         names = ", ".join(filter(None, (role, *declared)))
@@ -97,7 +97,6 @@ def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> int:
     emit({"rotated_at": at}, Table(["ROTATED"], [[at]]), manner.output, text=["✓ every member has the new passwords"])
     changed = filter(None, (role, *declared))
     say(sys.stderr, *(f"  `appliance dsn --user {shlex.quote(user)}` prints the new password" for user in changed))
-    return Code.DONE
 
 
 def _end_old_sessions(client: Client, monitor: Monitor, rotated_at: str) -> None:

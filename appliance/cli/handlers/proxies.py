@@ -94,13 +94,12 @@ server_tls_key_file = {tls.key}
 """
 
 
-def haproxy(primary_port: int, replica_port: int, ca: str) -> int:
+def haproxy(primary_port: int, replica_port: int, ca: str) -> None:
     if primary_port == replica_port:
         raise CommandError(Code.USAGE, f"--replica-port: {replica_port} is also the primary port; choose another")
     target = find_target()
     view, ca = Client(target.endpoints).cluster(), ca or ("" if target.temporary_ca else target.endpoints[0].ca)
     say(sys.stdout, *_haproxy(list(_servers(view, ca)), primary_port, replica_port))
-    return Code.DONE
 
 
 class _Server(NamedTuple):
@@ -145,10 +144,9 @@ def _servers(view: Document, ca: str) -> Iterator[_Server]:
         yield _Server(member["name"], f"{member['host']}:{member['port']}", f"check{where} port {api.port}{tls}")
 
 
-def pgbouncer() -> int:
+def pgbouncer() -> None:
     config = own_file("config pgbouncer")
     say(sys.stdout, *_pgbouncer(config, citus=config.tls is not None and _uses_citus(config)).splitlines())
-    return Code.DONE
 
 
 def _uses_citus(config: NodeConfig) -> bool:

@@ -28,7 +28,7 @@ _OTHER_SERVER = (
 )
 
 
-def psql(role_name: str, superuser: bool, user: str | None, words: Sequence[str]) -> int:
+def psql(role_name: str, superuser: bool, user: str | None, words: Sequence[str]) -> None:
     """Replace this process with psql. The password is passed in the environment, not on the command line."""
     role, session = _wanted_member(role_name)
     arguments = psql_arguments.read(words)

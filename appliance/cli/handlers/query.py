@@ -51,13 +51,13 @@ def statements(command: str | None, file: str | None) -> str:
         raise CommandError(Code.USAGE, f"{file}: {error}") from None
 
 
-def query(asked: Query, login: Login, interval_s: float | None) -> int:
+def query(asked: Query, login: Login, interval_s: float | None) -> None:
     """Run the query once, or every `interval_s` until interrupted. Each run selects the member again."""
     target = find_target()
     password = getpass("Password: ") if login.ask_password else ""
     if interval_s is None:
         _run(target, asked, login, password)
-        return Code.DONE
+        return
     try:
         while True:
             try:
@@ -68,7 +68,7 @@ def query(asked: Query, login: Login, interval_s: float | None) -> int:
                 say(sys.stderr, f"appliance: {error}")
             time.sleep(interval_s)
     except KeyboardInterrupt:
-        return Code.DONE
+        return
 
 
 def _conninfo(login: Login, password: str, target: Target, view: Document) -> str:

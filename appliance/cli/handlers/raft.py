@@ -10,15 +10,14 @@ from appliance.cli.term.output import Format, Table, emit
 from appliance.words import size
 
 
-def status(output: Format) -> int:
+def status(output: Format) -> None:
     """Print the Raft state of the first node that answers."""
     view = connect().read("/api/v1/raft")
     table = _members(view)
     emit(view, table, output, text=[*_summary(view), "", *table.lines(), *_problems(view)])
-    return Code.DONE
 
 
-def transfer_leader(to: str, manner: RunOptions) -> int:
+def transfer_leader(to: str, manner: RunOptions) -> None:
     """Transfer Raft leadership and wait for the result, which takes at most one election timeout."""
     target = to or "the voter with the most complete log"
     question = f"Transfer Raft leadership to {target}? The PostgreSQL primary does not change."
@@ -32,10 +31,9 @@ def transfer_leader(to: str, manner: RunOptions) -> int:
         message = "the outcome of the leadership transfer is unknown; check `appliance raft status`"
         raise CommandError(Code.UNKNOWN, message) from None
     if answer is None:
-        return Code.DONE
+        return
     message = answer.text("message")
     emit(answer.body, Table(["MESSAGE"], [[message]]), manner.output, text=[f"✓ {message}"])
-    return Code.DONE
 
 
 def _summary(view: Document) -> Iterator[str]:

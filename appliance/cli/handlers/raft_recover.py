@@ -50,7 +50,7 @@ class RecoverOptions:
     """Proceed although the surviving journals cannot prove that every acknowledged commit is present."""
 
 
-def show(directory: str, output: Format) -> int:
+def show(directory: str, output: Format) -> None:
     """Summarize this host's Raft journal. Change nothing."""
     config = None if directory else _own_config()
     copy = _inspect(config.raft.dir if config is not None else Path(directory), config)
@@ -61,10 +61,9 @@ def show(directory: str, output: Format) -> int:
         output,
         text=[*_table([copy]).lines(), *_member_lines(copy), f"data directory: {data}"],
     )
-    return Code.DONE
 
 
-def recover(others: Sequence[str], dead: Sequence[str], left: str, manner: RecoverOptions) -> int:
+def recover(others: Sequence[str], dead: Sequence[str], left: str, manner: RecoverOptions) -> None:
     """Make this host the only Raft voter. If refused, fail with exit code 4 and show all checks.
 
     `left` is the member whose data survives without its journal (--keep-data), or empty.
@@ -98,16 +97,16 @@ def recover(others: Sequence[str], dead: Sequence[str], left: str, manner: Recov
     if not all(check.ok for check in checks):
         raise _refused(checks, plan)
     if manner.dry_run:
-        return Code.DONE
+        return
     say(sys.stderr, *plan)
     if not manner.yes:
         confirm("recovery", _question(own, gone))
-    return _carry_out(config, own, kept_data(own, copies, left), document, manner.output)
+    _carry_out(config, own, kept_data(own, copies, left), document, manner.output)
 
 
 def _carry_out(
     config: NodeConfig, own: SurvivorCopy, data: Mapping[str, str], document: Document, output: Format
-) -> int:
+) -> None:
     try:
         kept = go_on_alone(config.raft.dir, own, data, config.raft_address)
     except NodeRunsError as error:
@@ -119,7 +118,6 @@ def _carry_out(
     rest = sorted(member.name for member in after.log.members.all if member.name != own.name)
     done = {**document, "incarnation": after.log.incarnation, "kept": str(kept), "others": rest, "data": dict(data)}
     emit(done, _table([after]), output, text="\n".join(_what_next(config, after, kept, rest)).split("\n"))
-    return Code.DONE
 
 
 def _what_next(config: NodeConfig, after: SurvivorCopy, kept: Path, rest: Sequence[str]) -> list[str]:

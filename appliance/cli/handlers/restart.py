@@ -137,17 +137,16 @@ def candidate(names: Sequence[str], to: str | None) -> str | None:
     return wanted[0] if wanted else None
 
 
-def cancel(operation: str, manner: RunOptions) -> int:
+def cancel(operation: str, manner: RunOptions) -> None:
     client, path = connect(), f"/api/v1/operations/{operation}"
     change = ChangeRequest("cancel", path, {}, f"Cancel {operation}?", method="DELETE")
     answer = request(client, change, manner, "")
     if answer is not None:
         text = [f"✓ {answer.text('kind')} {operation} is {answer.text('phase')}"]
         emit(answer.body, Table(["ID", "PHASE"], [[operation, answer.text("phase")]]), manner.output, text=text)
-    return Code.DONE
 
 
-def flush(words: Sequence[str], role: str, manner: RunOptions) -> int:
+def flush(words: Sequence[str], role: str, manner: RunOptions) -> None:
     """Cancel scheduled operations of one kind, like `patronictl flush`. Restarts can be selected by member or role."""
     given = [word for word in words if word]
     kind = given[-1] if given else ""
@@ -165,7 +164,6 @@ def flush(words: Sequence[str], role: str, manner: RunOptions) -> int:
         raise CommandError(Code.FAILED, f"no {kind} is scheduled")
     for operation in found:
         cancel(operation, manner)
-    return Code.DONE
 
 
 def _restarted_by(view: Document, wish: Document, *, by_role: bool) -> set[str]:

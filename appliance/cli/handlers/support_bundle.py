@@ -48,7 +48,7 @@ _QUOTED_OUTPUT = re.compile(
 """Where a message of the node continues with a script's output or with a statement."""
 
 
-def report(file: str, output: Format, *, with_statements: bool = False) -> int:
+def report(file: str, output: Format, *, with_statements: bool = False) -> None:
     """Write the report with mode 0600. Missing parts are noted in it; failed API requests also go to stderr."""
     target = find_target()
     configs = [load(path) for path in target.configs]
@@ -69,7 +69,6 @@ def report(file: str, output: Format, *, with_statements: bool = False) -> int:
         say(sys.stderr, "appliance: the report contains SQL statements, which may have passwords; read it first")
     found = {"file": str(path.absolute()), "contents": names}
     emit(found, Table(["FILE", "PARTS"], [[str(path), str(len(names))]]), output, text=[str(path)])
-    return Code.DONE
 
 
 def _from_api(client: Client) -> Iterator[tuple[str, str]]:

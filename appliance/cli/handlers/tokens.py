@@ -12,23 +12,21 @@ _PATH = "/api/v1/tokens"
 _NAME = re.compile(r"[A-Za-z0-9._-]{1,63}")
 
 
-def listed(output: Format) -> int:
+def listed(output: Format) -> None:
     found = connect().read(_PATH)["tokens"]
     emit(found, _table(found), output)
-    return Code.DONE
 
 
-def create(name: str, right: str, valid_for: str, output: Format) -> int:
+def create(name: str, right: str, valid_for: str, output: Format) -> None:
     """Create a token and print only the token on stdout, so that it can be redirected to a file."""
     body = {"name": name, "right": right, "valid_for": valid_for}
     change = ChangeRequest("token", _PATH, body, "")
     answer = request(connect(), change, RunOptions(True, False, True, 0.0, output))
     assert answer is not None, "this is never a dry run"
     emit(answer.body, _table([answer.body]), output, text=[answer.text("token")])
-    return Code.DONE
 
 
-def revoke(token: str, manner: RunOptions) -> int:
+def revoke(token: str, manner: RunOptions) -> None:
     if not _NAME.fullmatch(token):
         raise CommandError(Code.USAGE, f"{token!r} is not a valid token name or ID; see `appliance tokens list`")
     question = f"Revoke {token}? Requests with this token will be rejected."
@@ -37,7 +35,6 @@ def revoke(token: str, manner: RunOptions) -> int:
     if answer is not None:
         left = answer.body["tokens"]
         emit(left, _table(left), manner.output, text=[f"✓ {token} is revoked"])
-    return Code.DONE
 
 
 def _table(tokens: list[Document]) -> Table:

@@ -47,7 +47,7 @@ def plan(
         typer.Option("--member", metavar="NAME=HOST", help="Add a member, or set its Raft address. Can be repeated."),
     ] = None,
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Print node.yml instead of writing it.")] = False,
-) -> int:
+) -> None:
     """Write node.yml for this host's running server.
 
     Run it as root on each host that has a server. An existing node.yml, such as one from `appliance init`, is extended.
@@ -56,11 +56,11 @@ def plan(
     from appliance.features.adopt.cli.plan import plan
 
     sources = {"patroni": patroni, "repmgr": repmgr, "debian": debian, "pgdata": pgdata}
-    return plan(sources, name, cluster, members or (), dry_run=dry_run)
+    plan(sources, name, cluster, members or (), dry_run=dry_run)
 
 
 @app.command()
-def release(accept: Accept = None, yes: Yes = False, dry_run: DryRun = False) -> int:
+def release(accept: Accept = None, yes: Yes = False, dry_run: DryRun = False) -> None:
     """Retire the old manager on this host.
 
     Run it as root on each host, starting with the primary's. It pauses and stops the old manager, masks its unit and
@@ -68,19 +68,19 @@ def release(accept: Accept = None, yes: Yes = False, dry_run: DryRun = False) ->
     """
     from appliance.features.adopt.cli.release import release
 
-    return release(accept or (), yes=yes, dry_run=dry_run)
+    release(accept or (), yes=yes, dry_run=dry_run)
 
 
 @app.command()
-def finish(yes: Yes = False, dry_run: DryRun = False) -> int:
+def finish(yes: Yes = False, dry_run: DryRun = False) -> None:
     """Remove the saved files and give up the way back."""
     from appliance.features.adopt.cli.steps import finish
 
-    return finish(yes=yes, dry_run=dry_run)
+    finish(yes=yes, dry_run=dry_run)
 
 
 @app.command()
-def undo(yes: Yes = False, dry_run: DryRun = False) -> int:
+def undo(yes: Yes = False, dry_run: DryRun = False) -> None:
     """Return this host's server to the old manager.
 
     Run it as root on each host, starting with the current primary's. It stops the node, restores the saved files and
@@ -88,4 +88,4 @@ def undo(yes: Yes = False, dry_run: DryRun = False) -> int:
     """
     from appliance.features.adopt.cli.undo import undo
 
-    return undo(yes=yes, dry_run=dry_run)
+    undo(yes=yes, dry_run=dry_run)

@@ -12,7 +12,7 @@ from appliance.cluster.lsn import format_lsn
 from appliance.words import size, span, utc
 
 
-def listed(output: Format, *, second: bool = False) -> int:
+def listed(output: Format, *, second: bool = False) -> None:
     answer = connect().get("/api/v1/backups")
     raise_if_refused("backup list", answer)
     if (view := answer.body.get("second") if second else answer.body) is None:
@@ -39,13 +39,11 @@ def listed(output: Format, *, second: bool = False) -> int:
         text.append(f"last verification {_ago(verified['ended_s'])}: {'passed' if verified['ok'] else 'failed'}")
     text += _further(view)
     emit(view, table, output, text=text)
-    return Code.DONE
 
 
-def check(output: Format) -> int:
+def check(output: Format) -> None:
     answer = connect().change("/api/v1/backups/check", {}, limit_s=REPOSITORY_LIMIT_S)
     emit_checks("backup check", answer, output)
-    return Code.DONE
 
 
 def status_lines(cluster: Document) -> list[str]:

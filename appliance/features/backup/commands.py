@@ -44,15 +44,15 @@ def now(
 
 
 @app.command("list")
-def listed(repo: Repo = 1, output: Output = Format.TABLE) -> int:
+def listed(repo: Repo = 1, output: Output = Format.TABLE) -> None:
     """List the backups and the recovery windows."""
     from appliance.features.backup.cli import listed
 
-    return listed(output, second=repo == 2)
+    listed(output, second=repo == 2)
 
 
 @app.command()
-def check(output: Output = Format.TABLE) -> int:
+def check(output: Output = Format.TABLE) -> None:
     """Test the repository and WAL archiving.
 
     Every member writes and reads a test file, and the primary archives a WAL segment. It then reads the stored files
@@ -60,7 +60,7 @@ def check(output: Output = Format.TABLE) -> int:
     """
     from appliance.features.backup.cli import check
 
-    return check(output)
+    check(output)
 
 
 @app.command()

@@ -22,7 +22,7 @@ def add(
     name: Annotated[str, typer.Argument(metavar="NAME", help="The cluster name of the worker group.")],
     valid_for: Annotated[str, typer.Option(metavar="DURATION", help="Expire the token after this time.")] = "1h",
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Create a token for a new worker group.
 
     Run this at the coordinator, and `appliance link accept TOKEN` at the worker. Keep the token as secret as a
@@ -30,7 +30,7 @@ def add(
     """
     from appliance.features.link import cli
 
-    return cli.invite(named("NAME", name), "citus", valid_for, output)
+    cli.invite(named("NAME", name), "citus", valid_for, output)
 
 
 @app.command()

@@ -27,7 +27,7 @@ def build(
     out: Annotated[
         Path | None, typer.Option(metavar="DIR", help="Write the modules here, to copy them to other hosts.")
     ] = None,
-) -> int:
+) -> None:
     """Build and install the commit wait and session modules.
 
     Run this as root on each data node. PostgreSQL loads them at its next start, unless `commit_wait` or
@@ -61,4 +61,3 @@ def build(
                 problems.append(f"{error}{'; run this as root, or pass --out' * isinstance(error, PermissionError)}")
     if problems:
         raise CommandError(Code.FAILED, "cannot build the modules", list(dict.fromkeys(problems)))
-    return Code.DONE

@@ -13,7 +13,7 @@ from appliance.features.link import token
 from appliance.features.sites.text import site_lines
 
 
-def invite(peer: str, kind: str, valid_for: str, output: Format) -> int:
+def invite(peer: str, kind: str, valid_for: str, output: Format) -> None:
     body = {"peer": peer, "kind": kind, "valid_for": valid_for}
     answer = connect().change("/api/v1/links/invitations", body)
     raise_if_refused("link invite", answer)
@@ -23,10 +23,9 @@ def invite(peer: str, kind: str, valid_for: str, output: Format) -> int:
         use = f"Run `appliance link accept TOKEN` in {peer or 'the other site'}"
         use = use if kind != "arbiter" else "List this under `tokens` in the arbiter's file, and start the arbiter"
         say(sys.stderr, f"{use} before {cells[2]}. The token works once.")
-    return Code.DONE
 
 
-def accept(line: str, reason: str, manner: RunOptions) -> int:
+def accept(line: str, reason: str, manner: RunOptions) -> None:
     line = read_token(line)
     try:
         peer = token.decode(line).card.cluster
@@ -37,10 +36,9 @@ def accept(line: str, reason: str, manner: RunOptions) -> int:
     if answer is not None:
         then = "" if answer.body["system_identifier"] else f"; now run `appliance bootstrap --standby-of {peer}`"
         _emit(answer.body, manner.output, [f"✓ {answer.body['name']} is linked to {peer}{then}"])
-    return Code.DONE
 
 
-def status(output: Format) -> int:
+def status(output: Format) -> None:
     view = expect_features(connect().read("/api/v1/cluster"), "link", "sites")
     table, site = _table(view), view.get("site") or {}
     differences = [
@@ -50,17 +48,15 @@ def status(output: Format) -> int:
     notes = [*site_lines(view), *differences]
     lines = [*table.lines(), *([""] if notes else []), *notes]
     _emit(view, output, lines if table.rows else ["this cluster has no link; see `appliance link invite`"])
-    return Code.DONE
 
 
-def remove(peer: str, stopped: str, reason: str, manner: RunOptions) -> int:
+def remove(peer: str, stopped: str, reason: str, manner: RunOptions) -> None:
     question = f"End the link to {peer}? For a site, nothing then keeps both clusters from accepting writes."
     body = {"peer": peer, "stopped": stopped, "reason": reason}
     change = ChangeRequest("link remove", "/api/v1/links/removals", body, question)
     answer = request(connect(), change, manner)
     if answer is not None:
         _emit(answer.body, manner.output, [f"✓ the link to {peer} is removed on this side"])
-    return Code.DONE
 
 
 def _emit(view: Document, output: Format, text: list[str]) -> None:

@@ -18,7 +18,7 @@ def invite(
     arbiter: Annotated[bool, typer.Option("--arbiter", help="Invite an arbiter instead of a second site.")] = False,
     valid_for: Annotated[str, typer.Option(metavar="DURATION", help="Expire the token after this time.")] = "1h",
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Create a token for a second site or an arbiter.
 
     Prints one line for `appliance link accept`, or for the arbiter's file. Keep it as secret as a password: the cluster
@@ -26,7 +26,7 @@ def invite(
     """
     from appliance.features.link import cli
 
-    return cli.invite(peer, "arbiter" if arbiter else "site", valid_for, output)
+    cli.invite(peer, "arbiter" if arbiter else "site", valid_for, output)
 
 
 @app.command()
@@ -35,7 +35,7 @@ def accept(
     manner: RunOptions,
     token: Annotated[str, typer.Argument(metavar="TOKEN", help="The token, or - to read it from standard input.")],
     reason: Reason = "",
-) -> int:
+) -> None:
     """Link this cluster to the one that created the token.
 
     Run this in a new cluster before `appliance bootstrap --standby-of`, in a standby cluster that already follows the
@@ -43,15 +43,15 @@ def accept(
     """
     from appliance.features.link import cli
 
-    return cli.accept(token, reason, manner)
+    cli.accept(token, reason, manner)
 
 
 @app.command()
-def status(output: Output = Format.TABLE) -> int:
+def status(output: Output = Format.TABLE) -> None:
     """Show the links, and how the sites differ."""
     from appliance.features.link import cli
 
-    return cli.status(output)
+    cli.status(output)
 
 
 @app.command()
@@ -63,11 +63,11 @@ def remove(
         str, typer.Option(metavar="NAME", help="State that the peer is powered off, with site_failover or in Citus.")
     ] = "",
     reason: Reason = "",
-) -> int:
+) -> None:
     """End a link on this side.
 
     Run it in both sites. A standby site goes on as an ordinary standby cluster, and keeps the passwords that it has.
     """
     from appliance.features.link import cli
 
-    return cli.remove(named("NAME", peer), stopped, reason, manner)
+    cli.remove(named("NAME", peer), stopped, reason, manner)

@@ -6,7 +6,6 @@ from appliance.cli.client.api import connect
 from appliance.cli.handlers.check_table import raise_if_refused
 from appliance.cli.handlers.operation import ChangeRequest, request
 from appliance.cli.options import RunOptions
-from appliance.cli.term.exits import Code
 from appliance.cli.term.output import Format, Table, emit, say
 from appliance.features.sessions.text import client_lines
 
@@ -14,7 +13,7 @@ _COLUMNS = ("name", "address", "state", "primary", "clients", "waiting", "pgboun
 _GROUPS_SHOWN = 20
 
 
-def invite(name: str, roles: list[str], valid_for: str, output: Format) -> int:
+def invite(name: str, roles: list[str], valid_for: str, output: Format) -> None:
     body: dict[str, object] = {"name": name, "roles": roles}
     if valid_for:
         body["valid_for"] = valid_for
@@ -24,10 +23,9 @@ def invite(name: str, roles: list[str], valid_for: str, output: Format) -> int:
     emit(answer.body, Table(["ID", "NAME", "TOKEN"], [cells]), output, text=[cells[2]])
     if output is Format.TABLE:
         say(sys.stderr, "Run `appliance router run TOKEN --dir DIR` on each application host. Keep the token secret.")
-    return Code.DONE
 
 
-def list_routers(output: Format) -> int:
+def list_routers(output: Format) -> None:
     found = connect().read("/api/v1/routers")
     rows = [
         [
@@ -50,12 +48,10 @@ def list_routers(output: Format) -> int:
             say(sys.stderr, f"appliance: pooled clients of {router['name']} share settings: {router['unprotected']}")
         if output is Format.TABLE and router.get("not_pooled") and router["state"] != "lost":
             say(sys.stderr, f"appliance: each client of {router['name']} needs a connection: {router['not_pooled']}")
-    return Code.DONE
 
 
-def revoke(name: str, reason: str, manner: RunOptions) -> int:
+def revoke(name: str, reason: str, manner: RunOptions) -> None:
     question = f"Revoke router token {name}? Its routers disconnect their clients and exit."
     change = ChangeRequest("router revoke", "/api/v1/routers/revocations", {"name": name, "reason": reason}, question)
     if request(connect(), change, manner) is not None:
         emit({"revoked": name}, Table(["REVOKED"], [[name]]), manner.output, text=[f"✓ router token {name} is revoked"])
-    return Code.DONE

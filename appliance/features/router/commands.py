@@ -24,7 +24,7 @@ def invite(
         ),
     ] = "",
     output: Output = Format.TABLE,
-) -> int:
+) -> None:
     """Create a token for routers.
 
     Several routers can share the token. They stop when it is revoked or expires. Keep it secret: it gives access to
@@ -32,7 +32,7 @@ def invite(
     """
     from appliance.features.router import cli
 
-    return cli.invite(name, roles, valid_for, output)
+    cli.invite(name, roles, valid_for, output)
 
 
 @app.command()
@@ -64,11 +64,11 @@ def run(
 
 
 @app.command("list")
-def list_routers(output: Output = Format.TABLE) -> int:
+def list_routers(output: Output = Format.TABLE) -> None:
     """List the tokens and their routers."""
     from appliance.features.router import cli
 
-    return cli.list_routers(output)
+    cli.list_routers(output)
 
 
 @app.command()
@@ -77,11 +77,11 @@ def revoke(
     manner: RunOptions,
     name: Annotated[str, typer.Argument(metavar="NAME", help="The token's name or ID.")],
     reason: Reason = "",
-) -> int:
+) -> None:
     """Revoke a token, which stops its routers.
 
     If the token was stolen, also change the passwords of its roles.
     """
     from appliance.features.router import cli
 
-    return cli.revoke(named("NAME", name), reason, manner)
+    cli.revoke(named("NAME", name), reason, manner)

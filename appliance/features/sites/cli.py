@@ -15,7 +15,7 @@ from appliance.features.standby.cli import is_writable, wait_until
 _LIMIT_S = 30.0
 
 
-def switchover(to: str, reason: str, manner: RunOptions, **accepted: bool) -> int:
+def switchover(to: str, reason: str, manner: RunOptions, **accepted: bool) -> None:
     name, question = secrets.token_hex(8), f"Stop writes for about two seconds and make {to} the primary site?"
     body = {"to": to, "reason": reason, **accepted}
     change = ChangeRequest("site switchover", "/api/v1/site/switchover", body, question, limit_s=_LIMIT_S)
@@ -24,7 +24,7 @@ def switchover(to: str, reason: str, manner: RunOptions, **accepted: bool) -> in
         checks = change.send(client, dry_run=True).body.get("checks", [])
         say(sys.stderr, *(f"note: {check['detail']}" for check in checks if check["code"] == "site.settings"))
     if request(client, change, manner, name) is None:
-        return Code.DONE
+        return
 
     def has_ended(view: Document) -> bool:
         return _failure(view, name) != "" or _primary(view, to) != ""
@@ -32,7 +32,7 @@ def switchover(to: str, reason: str, manner: RunOptions, **accepted: bool) -> in
     view = wait_until("the site switchover", has_ended, manner)
     if failure := _failure(view, name):
         raise CommandError(Code.FAILED, f"site switchover {name} failed: {failure}; see `appliance status`")
-    return _done(view, to, manner)
+    _done(view, to, manner)
 
 
 def _failure(view: Document, name: str) -> str:
@@ -51,18 +51,18 @@ def _primary(view: Document, owner: str) -> str:
     return next(linked, "") if site["peer_ready"] else ""
 
 
-def promote(stopped: str, reason: str, manner: RunOptions, *, allow_data_loss: bool) -> int:
+def promote(stopped: str, reason: str, manner: RunOptions, *, allow_data_loss: bool) -> None:
     if not (allow_data_loss or manner.dry_run):
         message = "site promote may lose commits: pass --allow-data-loss, or use `appliance site switchover --to SITE`"
         raise CommandError(Code.REFUSED, message, ["--dry-run shows the positions of both sites"])
-    return _force("promote", {"allow_data_loss": True, "stopped": stopped, "reason": reason}, manner)
+    _force("promote", {"allow_data_loss": True, "stopped": stopped, "reason": reason}, manner)
 
 
-def resume(stopped: str, reason: str, manner: RunOptions) -> int:
-    return _force("resume", {"stopped": stopped, "reason": reason}, manner)
+def resume(stopped: str, reason: str, manner: RunOptions) -> None:
+    _force("resume", {"stopped": stopped, "reason": reason}, manner)
 
 
-def _force(what: str, body: dict[str, Any], manner: RunOptions) -> int:
+def _force(what: str, body: dict[str, Any], manner: RunOptions) -> None:
     client = connect()
     view, stopped = expect_features(client.cluster(), "sites", "link"), body["stopped"]
     automatic = ((view.get("site") or {}).get("failover") or {}).get("state", "off") != "off"
@@ -73,13 +73,12 @@ def _force(what: str, body: dict[str, Any], manner: RunOptions) -> int:
         shown = change.send(client, dry_run=True)
         say(sys.stderr, *(check_lines(shown.body.get("checks", [])) if shown.ok else ()))
     if request(client, change, manner) is None:
-        return Code.DONE
+        return
     name = view["name"]
-    return _done(wait_until(f"site {what}", lambda now: _primary(now, name) != "", manner), name, manner)
+    _done(wait_until(f"site {what}", lambda now: _primary(now, name) != "", manner), name, manner)
 
 
-def _done(view: Document, owner: str, manner: RunOptions) -> int:
+def _done(view: Document, owner: str, manner: RunOptions) -> None:
     row = [owner, _primary(view, owner), str(view["site"]["term"])]
     line = f"✓ {owner} is the primary site: primary {row[1]}, term {row[2]}"
     emit(view, Table(["SITE", "PRIMARY", "TERM"], [row]), manner.output, text=[line])
-    return Code.DONE

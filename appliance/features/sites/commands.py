@@ -26,7 +26,7 @@ def switchover(
         bool, typer.Option("--allow-slot-loss", help="Accept that logical slots are not ready there.")
     ] = False,
     reason: Reason = "",
-) -> int:
+) -> None:
     """Exchange the roles of the sites without data loss.
 
     Run this in either site. The primary stops cleanly, and the other site takes over once it has all WAL.
@@ -36,9 +36,7 @@ def switchover(
     names = {name for name in (site, to) if name is not None}
     if len(names) != 1:
         raise CommandError(Code.USAGE, "name one site to become the primary site, with --to SITE")
-    return cli.switchover(
-        named("--to", names.pop()), reason, manner, allow_unfit=allow_unfit, allow_slot_loss=allow_slot_loss
-    )
+    cli.switchover(named("--to", names.pop()), reason, manner, allow_unfit=allow_unfit, allow_slot_loss=allow_slot_loss)
 
 
 @app.command()
@@ -50,7 +48,7 @@ def promote(
     ] = False,
     stopped: Annotated[str, typer.Option(metavar="SITE", help=_STOPPED)] = "",
     reason: Reason = "",
-) -> int:
+) -> None:
     """Make this standby site the primary site by force.
 
     If the other site answers, it stops its primary first. Otherwise you must confirm with --stopped that it is stopped.
@@ -58,14 +56,14 @@ def promote(
     """
     from appliance.features.sites import cli
 
-    return cli.promote(stopped, reason, manner, allow_data_loss=allow_data_loss)
+    cli.promote(stopped, reason, manner, allow_data_loss=allow_data_loss)
 
 
 @app.command()
 @run_options("300s")
 def resume(
     manner: RunOptions, stopped: Annotated[str, typer.Option(metavar="SITE", help=_STOPPED)], reason: Reason = ""
-) -> int:
+) -> None:
     """Start the primary while the other site is stopped.
 
     After a cold start, the primary site waits until the other site confirms that it has not taken over. This command
@@ -73,17 +71,17 @@ def resume(
     """
     from appliance.features.sites import cli
 
-    return cli.resume(named("--stopped", stopped), reason, manner)
+    cli.resume(named("--stopped", stopped), reason, manner)
 
 
 def arbiter(
     check: Annotated[bool, typer.Option("--check", help="Validate the file, then exit.")] = False,
     sample: Annotated[bool, typer.Option("--sample", help="Print a commented sample file, then exit.")] = False,
-) -> int:
+) -> None:
     """Run the arbiter of two linked sites on this host.
 
     It reads the file given with --config, by default /etc/appliance/arbiter.yml. It needs no PostgreSQL.
     """
     from appliance.features.sites.arbiter.main import run
 
-    return run(Path(os.environ.get("APPLIANCE_CONFIG") or "/etc/appliance/arbiter.yml"), check=check, sample=sample)
+    run(Path(os.environ.get("APPLIANCE_CONFIG") or "/etc/appliance/arbiter.yml"), check=check, sample=sample)

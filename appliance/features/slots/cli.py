@@ -12,7 +12,7 @@ from appliance.features.slots.text import slot_table
 _PATH = "/api/v1/slots"
 
 
-def listed(output: Format) -> int:
+def listed(output: Format) -> None:
     slots = connect().read(_PATH)["slots"]
     header, *rows = slot_table(slots)
     fixed = len(header) - len({copy["member"] for slot in slots for copy in slot["members"]})
@@ -20,10 +20,9 @@ def listed(output: Format) -> int:
     reasons = [f"{s['name']} on {c['member']}: {c['detail']}" for s in slots for c in s["members"] if c["detail"]]
     text = [*table.lines(), *([""] if reasons else []), *reasons] if slots else ["no logical slots are kept"]
     emit(slots, table, output, text=text)
-    return Code.DONE
 
 
-def change(what: str, name: str, body: Document, manner: RunOptions) -> int:
+def change(what: str, name: str, body: Document, manner: RunOptions) -> None:
     if not re.fullmatch(r"[a-z0-9_]{1,63}", name):
         raise CommandError(Code.USAGE, f"{name!r} is not a valid slot name; see `appliance slots`")
     question = (
@@ -34,4 +33,3 @@ def change(what: str, name: str, body: Document, manner: RunOptions) -> int:
     if answer is not None:
         done = "is dropped on all members" if what == "drop" else "is being created again; see `appliance slots`"
         emit(answer.body, Table(["SLOT"], [[name]]), manner.output, text=[f"✓ slot {name} {done}"])
-    return Code.DONE

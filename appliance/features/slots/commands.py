@@ -13,34 +13,34 @@ _Force = Annotated[bool, typer.Option("--force", help="Disconnect a consumer tha
 
 
 @app.callback(invoke_without_command=True)
-def listed(context: typer.Context, output: Output = Format.TABLE) -> int:
+def listed(context: typer.Context, output: Output = Format.TABLE) -> None:
     """Show, drop or reset logical replication slots.
 
     For each slot this shows where it is read, its lag, and whether a consumer could continue on each member.
     """
     if context.invoked_subcommand is not None:
-        return 0
+        return
     from appliance.features.slots import cli
 
-    return cli.listed(output)
+    cli.listed(output)
 
 
 @app.command()
 @run_options()
-def drop(manner: RunOptions, name: _Name, force: _Force = False, reason: Reason = "") -> int:
+def drop(manner: RunOptions, name: _Name, force: _Force = False, reason: Reason = "") -> None:
     """Drop a logical slot on all members."""
     from appliance.features.slots import cli
 
-    return cli.change("drop", name, {"force": force, "reason": reason}, manner)
+    cli.change("drop", name, {"force": force, "reason": reason}, manner)
 
 
 @app.command()
 @run_options()
-def reset(manner: RunOptions, name: _Name, force: _Force = False, reason: Reason = "") -> int:
+def reset(manner: RunOptions, name: _Name, force: _Force = False, reason: Reason = "") -> None:
     """Create a logical slot again at the current position.
 
     The consumer misses all changes that it has not received, so it usually needs a new initial copy.
     """
     from appliance.features.slots import cli
 
-    return cli.change("reset", name, {"force": force, "reason": reason}, manner)
+    cli.change("reset", name, {"force": force, "reason": reason}, manner)

@@ -22,7 +22,7 @@ _RECHECK_S = 10.0
 """The standby leader notices within this time that a source has been repaired."""
 
 
-def promote(reason: str, manner: RunOptions, *, allow_data_loss: bool = False) -> int:
+def promote(reason: str, manner: RunOptions, *, allow_data_loss: bool = False) -> None:
     view, held = connect().cluster(), connect().read(_PATH)
     _expect_no_link("promote-cluster", view)
     standby, section = view.get("standby"), held["document"].get(SECTION)
@@ -35,17 +35,17 @@ def promote(reason: str, manner: RunOptions, *, allow_data_loss: bool = False) -
         with suppress(CommandError):  # the request is then refused, with the reason
             wait_until("the source", lambda now: not _missing(now), replace(manner, timeout_s=_RECHECK_S))
         if not _change("promote-cluster", held, None, question, reason, manner):
-            return Code.DONE
+            return
     elif standby is not None and section:
         if request(connect(), force, manner) is None:
-            return Code.DONE
+            return
         manner = replace(manner, yes=True)
     view, lost = wait_until("the promotion", lambda now: _has_stopped(now, force, forces=allow_data_loss), manner), []
     if _is_stalled(view):
         if not allow_data_loss:
             _await_repair(view, manner)
         elif not _accept_loss(force, manner, has_begun=bool(section)):
-            return Code.DONE
+            return
         else:
             lost = [f"! data loss was accepted: {_missing(view)}"]
         view = wait_until("the promotion", is_writable, manner)
@@ -53,7 +53,6 @@ def promote(reason: str, manner: RunOptions, *, allow_data_loss: bool = False) -
     state = "accepts writes" if standby is not None else "is not a standby cluster, so nothing was changed"
     line = f"✓ cluster {view['name']} {state}: primary {view['primary']}, timeline {view['timeline']}"
     emit(view, Table(["CLUSTER", "PRIMARY"], [[view["name"], view["primary"]]]), manner.output, text=[line, *lost])
-    return Code.DONE
 
 
 def _accept_loss(force: ChangeRequest, manner: RunOptions, *, has_begun: bool) -> bool:
@@ -115,7 +114,7 @@ def is_writable(view: Document) -> bool:
     return view["primary"] and not view.get("standby") and opening.isdisjoint(p["code"] for p in view["problems"])
 
 
-def demote(section: Mapping[str, str], reason: str, manner: RunOptions) -> int:
+def demote(section: Mapping[str, str], reason: str, manner: RunOptions) -> None:
     if not section.keys() & {"host", "restore_command"}:
         raise CommandError(Code.USAGE, "name the source with --host, --restore-command or both")
     view, held = connect().cluster(), connect().read(_PATH)
@@ -130,12 +129,11 @@ def demote(section: Mapping[str, str], reason: str, manner: RunOptions) -> int:
     if dropped := sorted(before.keys() - wanted.keys()):
         question = f"This removes {', '.join(dropped)} from {SECTION}. {question}"
     if before != wanted and not _change("demote-cluster", held, wanted, question, reason, manner):
-        return Code.DONE
+        return
     view = wait_until("the demotion", _is_following, manner)
     standby = view["standby"]
     line = f"✓ cluster {view['name']} is a standby cluster: leader {standby['leader']}, {source_words(standby)}"
     emit(view, Table(["CLUSTER", "LEADER"], [[view["name"], standby["leader"]]]), manner.output, text=[line])
-    return Code.DONE
 
 
 def _is_following(view: Document) -> bool:

@@ -15,7 +15,7 @@ def promote_cluster(
         bool, typer.Option("--allow-data-loss", help="Promote even if the source has WAL that cannot be fetched.")
     ] = False,
     reason: Reason = "",
-) -> int:
+) -> None:
     """Make a standby cluster writable.
 
     The standby leader fetches the source's remaining WAL, and the member with the most WAL becomes the primary.
@@ -24,7 +24,7 @@ def promote_cluster(
     """
     from appliance.features.standby import cli
 
-    return cli.promote(reason, manner, allow_data_loss=allow_data_loss)
+    cli.promote(reason, manner, allow_data_loss=allow_data_loss)
 
 
 @run_options("300s")
@@ -44,7 +44,7 @@ def demote_cluster(
         str | None, typer.Option(metavar="NAME", help="Use this replication slot on the source.")
     ] = None,
     reason: Reason = "",
-) -> int:
+) -> None:
     """Make the cluster a read-only standby cluster.
 
     The primary stops cleanly, and the cluster then follows the source. Commits that the source lacks are discarded.
@@ -53,4 +53,4 @@ def demote_cluster(
 
     given = {"host": host, "port": port, "restore_command": restore_command, "primary_slot_name": primary_slot_name}
     section = {key: value for key, value in given.items() if value is not None}
-    return cli.demote(section, reason, manner)
+    cli.demote(section, reason, manner)

@@ -22,7 +22,7 @@ def _suggestions(tuning: Document) -> list[str]:
     ]
 
 
-def tune(reason: str, manner: RunOptions) -> int:
+def tune(reason: str, manner: RunOptions) -> None:
     client = connect()
     answer = client.get("/api/v1/config/tuning?consistency=linearizable")
     raise_if_refused(_WHAT, answer)
@@ -54,4 +54,3 @@ def tune(reason: str, manner: RunOptions) -> int:
     else:
         result += config_outcome.still_waiting(client)
     emit(tuning, table, manner.output, text=[*result, *_suggestions(tuning)])
-    return Code.DONE

@@ -14,12 +14,11 @@ from appliance.cli.term.progress import waiting
 from appliance.cluster.config_parsers import ZONE
 
 
-def list_zones(output: Format) -> int:
+def list_zones(output: Format) -> None:
     view = expect_features(connect().read("/api/v1/cluster"), "zones")
     zones = view["zones"]
     table = _zone_table(zones)
     emit(zones, table, output, text=table.lines() if zones else ["no member has the tag zone"])
-    return Code.DONE
 
 
 def _zone_table(zones: list[Document]) -> Table:
@@ -36,12 +35,12 @@ def _zone_table(zones: list[Document]) -> Table:
     return Table(["ZONE", "MEMBERS", "STATE", "IF_LOST", "DETAIL"], rows)
 
 
-def take_out(zone: str, reason: str, manner: RunOptions) -> int:
+def take_out(zone: str, reason: str, manner: RunOptions) -> None:
     """Wait until the zone can be stopped. On timeout, fail with exit code 5; the Raft leader keeps trying."""
     question = f"Take zone {zone} out of service? Its members enter maintenance and lose their Raft votes."
     view = submit(ChangeRequest("zones out", _path(zone, "out"), {"reason": reason}, question), manner)
     if view is None:
-        return Code.DONE
+        return
     client, deadline = connect(), Deadline(manner.timeout_s)
     with waiting(f"waiting until zone {zone} can be stopped") as bar:
         while needed := _still_needed(view, zone):
@@ -55,7 +54,6 @@ def take_out(zone: str, reason: str, manner: RunOptions) -> int:
                 view = client.cluster()
     line = f"✓ zone {zone} can be stopped; run `appliance zones in {zone}` when it is back"
     emit(view["zones"], _zone_table(view["zones"]), manner.output, text=[line])
-    return Code.DONE
 
 
 def _still_needed(view: Document, zone: str) -> list[str]:
@@ -63,13 +61,12 @@ def _still_needed(view: Document, zone: str) -> list[str]:
     return [m["name"] for m in inside if m["raft"]["role"] == "voter" or not (m["may_stop"] and m["maintenance"])]
 
 
-def bring_in(zone: str, reason: str, manner: RunOptions) -> int:
+def bring_in(zone: str, reason: str, manner: RunOptions) -> None:
     question = f"Put zone {zone} back into service?"
     view = submit(ChangeRequest("zones in", _path(zone, "in"), {"reason": reason}, question), manner)
     if view is not None:
         line = f"✓ zone {zone} is in service; its members vote in Raft again once they have caught up"
         emit(view["zones"], _zone_table(view["zones"]), manner.output, text=[line])
-    return Code.DONE
 
 
 def _path(zone: str, what: str) -> str:
@@ -78,7 +75,7 @@ def _path(zone: str, what: str) -> str:
     return f"/api/v1/zones/{zone}/{what}"
 
 
-def list_lost(output: Format) -> int:
+def list_lost(output: Format) -> None:
     view = expect_features(connect().cluster(), "zones")
     kept = [*view.get("lost", []), *view.get("peer_lost", [])]
     table = _lost_table(view, kept)
@@ -94,7 +91,6 @@ def list_lost(output: Format) -> int:
     emit(kept, table, output, text=[*lines, *_peer_note(view), *unknown])
     if unknown and output is not Format.TABLE:
         say(sys.stderr, *unknown)
-    return Code.DONE
 
 
 def _peer_note(view: Document) -> list[str]:
@@ -120,10 +116,9 @@ def _lost_table(view: Document, kept: list[Document]) -> Table:
     return Table(["MEMBER", "HOST", "PATH", "TL", "FROM", "TO"], rows)
 
 
-def drop_lost(reason: str, manner: RunOptions) -> int:
+def drop_lost(reason: str, manner: RunOptions) -> None:
     question = "Remove the kept data directories? The commits that only they contain are permanently lost."
     view = submit(ChangeRequest("lost drop", "/api/v1/lost/drop", {"reason": reason}, question), manner)
     if view is not None:
         line = "✓ the members remove the kept directories; offline members do so when they return"
         emit(view["lost"], _lost_table(view, view["lost"]), manner.output, text=[line, *_peer_note(view)])
-    return Code.DONE

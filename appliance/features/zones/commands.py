@@ -12,19 +12,20 @@ _Zone = Annotated[str, typer.Argument(metavar="ZONE", help="Name of the zone.")]
 
 
 @zones.callback(invoke_without_command=True)
-def list_zones(context: typer.Context, output: Output = Format.TABLE) -> int:
+def list_zones(context: typer.Context, output: Output = Format.TABLE) -> None:
     """Show the zones, or take one out of service.
 
     For each zone, this shows its members and what its loss would mean now.
     """
     from appliance.features.zones import cli
 
-    return 0 if context.invoked_subcommand is not None else cli.list_zones(output)
+    if context.invoked_subcommand is None:
+        cli.list_zones(output)
 
 
 @zones.command()
 @run_options("60s")
-def out(manner: RunOptions, zone: _Zone, reason: Reason = "") -> int:
+def out(manner: RunOptions, zone: _Zone, reason: Reason = "") -> None:
     """Take a zone out of service.
 
     Its members enter maintenance and lose their Raft votes, so that the other zones can lose a further member. If the
@@ -32,38 +33,39 @@ def out(manner: RunOptions, zone: _Zone, reason: Reason = "") -> int:
     """
     from appliance.features.zones import cli
 
-    return cli.take_out(zone, reason, manner)
+    cli.take_out(zone, reason, manner)
 
 
 @zones.command("in")
 @run_options()
-def bring_in(manner: RunOptions, zone: _Zone, reason: Reason = "") -> int:
+def bring_in(manner: RunOptions, zone: _Zone, reason: Reason = "") -> None:
     """Put a zone back into service.
 
     Each member votes in Raft again once it has caught up.
     """
     from appliance.features.zones import cli
 
-    return cli.bring_in(zone, reason, manner)
+    cli.bring_in(zone, reason, manner)
 
 
 @lost.callback(invoke_without_command=True)
-def list_lost(context: typer.Context, output: Output = Format.TABLE) -> int:
+def list_lost(context: typer.Context, output: Output = Format.TABLE) -> None:
     """Show or drop the data that a failover gave up."""
-    return 0 if context.invoked_subcommand is not None else show(output)
+    if context.invoked_subcommand is None:
+        show(output)
 
 
 @lost.command()
-def show(output: Output = Format.TABLE) -> int:
+def show(output: Output = Format.TABLE) -> None:
     """Show the kept data directories and their WAL ranges."""
     from appliance.features.zones import cli
 
-    return cli.list_lost(output)
+    cli.list_lost(output)
 
 
 @lost.command()
 @run_options()
-def drop(manner: RunOptions, reason: Reason = "") -> int:
+def drop(manner: RunOptions, reason: Reason = "") -> None:
     """Remove the kept data directories on all members.
 
     The commits that only they contain are then permanently lost. This also allows the next automatic failover of
@@ -71,4 +73,4 @@ def drop(manner: RunOptions, reason: Reason = "") -> int:
     """
     from appliance.features.zones import cli
 
-    return cli.drop_lost(reason, manner)
+    cli.drop_lost(reason, manner)

@@ -27,7 +27,7 @@ _INSTALLER = "install.sh"
 _HEAD = "# Written by `appliance init`. `appliance node --sample` explains these settings and lists the others.\n"
 
 
-def write(nodes: Sequence[Node], directory: str, instance: Instance) -> int:
+def write(nodes: Sequence[Node], directory: str, instance: Instance) -> None:
     """Build the files in a private directory beside the target, and rename it when they are complete."""
     out = Path(directory)
     if os.path.lexists(out):
@@ -49,7 +49,6 @@ def write(nodes: Sequence[Node], directory: str, instance: Instance) -> int:
     say(sys.stdout, *_summary(nodes, out, instance))
     for warning in _warnings(nodes):
         say(sys.stderr, f"appliance: {warning}")
-    return Code.DONE
 
 
 def _fill(root: Path, nodes: Sequence[Node], instance: Instance) -> None:

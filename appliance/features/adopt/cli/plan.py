@@ -29,7 +29,7 @@ from appliance.postgres.util.binaries import MAJORS
 _RAFT_PORT = 7400
 
 
-def plan(sources: Mapping[str, str], name: str, cluster: str, members: Sequence[str], *, dry_run: bool) -> int:
+def plan(sources: Mapping[str, str], name: str, cluster: str, members: Sequence[str], *, dry_run: bool) -> None:
     """`sources` has the value of each of --patroni, --repmgr, --debian and --pgdata."""
     given = {source: value for source, value in sources.items() if value}
     if len(given) != 1:
@@ -49,7 +49,7 @@ def plan(sources: Mapping[str, str], name: str, cluster: str, members: Sequence[
     text = node_file.rendered(path, settings)
     if dry_run:
         say(sys.stdout, text.rstrip("\n"))
-        return Code.DONE
+        return
     node_file.write(path, text, run_user().pw_gid, ".before-adoption")
     if found.not_kept:
         say(sys.stdout, *Table(["NOT KEPT", "REASON"], [list(row) for row in sorted(found.not_kept.items())]).lines())
@@ -58,7 +58,6 @@ def plan(sources: Mapping[str, str], name: str, cluster: str, members: Sequence[
         f"✓ wrote {path} for {identity['name']}; nothing else was changed",
         "Next: do the same on the other hosts, start the nodes, and run `appliance adopt --dry-run`.",
     )
-    return Code.DONE
 
 
 def _manager(source: str, value: str) -> Plain:

@@ -27,19 +27,19 @@ from appliance.postgres.util.errors import PostgresError
 _WHAT = "adopt release"
 
 
-def release(accept: Sequence[str], *, yes: bool, dry_run: bool) -> int:
+def release(accept: Sequence[str], *, yes: bool, dry_run: bool) -> None:
     path, config = node_file.own(_WHAT)
     manager, client, record = node_file.manager_of(config), connect(), Record.beside(path)
     view = settled_view(client)
     stages = view["adoption"]["stages"] if view["adoption"] else {}
     if manager is None or stages.get(config.name, "watched") != "watched":
         say(sys.stdout, f"✓ {config.name} has no old manager to release")
-        return Code.DONE
+        return
     with node_file.refusing():
         _check(client, view, config, manager, accept)
         if dry_run:
             say(sys.stdout, "all checks passed; nothing was changed")
-            return Code.DONE
+            return
         question = f"Retire the old manager on {config.name}? There is no failover until `appliance adopt` has run."
         ask_first(_WHAT, question, yes=yes)
         manager.pause(record, [name for name, stage in stages.items() if stage != "watched"])
@@ -59,7 +59,6 @@ def release(accept: Sequence[str], *, yes: bool, dry_run: bool) -> int:
     left = sorted(name for name, stage in stages.items() if stage == "watched" and name != config.name)
     following = f"`appliance adopt release` on {', '.join(left)}" if left else "`appliance adopt`"
     say(sys.stdout, f"✓ {config.name} is released, and its server keeps running", f"Next: {following}.")
-    return Code.DONE
 
 
 def _check(client: Client, view: Document, config: NodeConfig, manager: Plain, accept: Sequence[str]) -> None:

@@ -137,13 +137,13 @@ def _follow(client: Client, timeout_s: float) -> Document:
     raise CommandError(Code.UNKNOWN, message)
 
 
-def finish(*, yes: bool, dry_run: bool) -> int:
+def finish(*, yes: bool, dry_run: bool) -> None:
     client = connect()
     adoption = client.cluster()["adoption"]
     checked = passed("adopt finish", post(client, "finish", dry_run=True))
     if dry_run:
         say(sys.stdout, checked.text("message"))
-        return Code.DONE
+        return
     ask_first("adopt finish", "Remove the saved files? `appliance adopt undo` is then no longer possible.", yes=yes)
     unloaded = adoption["source"] == "repmgr" and _unload_repmgr(client)
     passed("adopt finish", post(client, "finish"))
@@ -154,7 +154,6 @@ def finish(*, yes: bool, dry_run: bool) -> int:
         f"Left for you to remove: {_LEFT[adoption['source']]}.",
         "On each host, adoption.json beside node.yml lists the masked units and the renamed files.",
     )
-    return Code.DONE
 
 
 def _unload_repmgr(client: Client) -> bool:

@@ -35,7 +35,7 @@ _MEANWHILE = {
 }
 
 
-def undo(*, yes: bool, dry_run: bool) -> int:
+def undo(*, yes: bool, dry_run: bool) -> None:
     path, config = node_file.own(_WHAT)
     manager, record, client = node_file.manager_of(config), Record.beside(path), connect()
     view = None if record.undo else client.cluster()
@@ -43,7 +43,7 @@ def undo(*, yes: bool, dry_run: bool) -> int:
         _check(client, view, config)
     if dry_run:
         say(sys.stdout, "all checks passed; nothing was changed")
-        return Code.DONE
+        return
     source = config.adopt.source if config.adopt is not None else ""
     note = _MEANWHILE.get(source, _MEANWHILE[""]) if view is not None and view["primary"] == config.name else ""
     ask_first(
@@ -75,7 +75,6 @@ def undo(*, yes: bool, dry_run: bool) -> int:
     if slot_failure:  # reported last, because a slot must not keep a host from leaving
         message = f"{_WHAT}: {config.name} has left, but its server's replication slots could not be restored"
         raise CommandError(Code.FAILED, message, slot_failure)
-    return Code.DONE
 
 
 def _check(client: Client, view: Document, config: NodeConfig) -> None:

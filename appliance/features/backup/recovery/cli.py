@@ -41,10 +41,10 @@ def ago(seconds: float) -> str:
     return max(EARLIEST, datetime.now(UTC) - timedelta(seconds=seconds)).isoformat()
 
 
-def find(body: Document, manner: RunOptions) -> int:
+def find(body: Document, manner: RunOptions) -> None:
     client, content = connect(), io.BytesIO()
     if (ended := _run(client, "find", body, manner)) is None:
-        return Code.DONE
+        return
     _download(client, ended["id"], RESULT, content)
     _discard(client, ended["id"])
     found, repo = json.loads(content.getvalue()), " --repo 2" * (body["repo"] == 2)
@@ -63,7 +63,6 @@ def find(body: Document, manner: RunOptions) -> int:
     ]
     table = Table(["TIME", "XID", "ACTION", "DATABASE", "TABLE", "ROWS", "TARGET BEFORE IT"], rows)
     emit(found, table, manner.output, text=[*(table.lines() if rows else ()), found["message"]])
-    return Code.DONE
 
 
 def _table(change: Document) -> str:
@@ -134,10 +133,9 @@ def open_copy(body: Document, manner: RunOptions) -> int:
     return Code.DONE
 
 
-def close(body: Document, manner: RunOptions) -> int:
+def close(body: Document, manner: RunOptions) -> None:
     if (answer := submit(_change("close", body), manner)) is not None:
         emit(answer, Table(["MESSAGE"], [[answer["message"]]]), manner.output, text=[f"✓ {answer['message']}"])
-    return Code.DONE
 
 
 def open_operation() -> str:

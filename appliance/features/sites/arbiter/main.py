@@ -26,10 +26,10 @@ from raft.errors import ReplicaError
 _RETRY_S = 2.0
 
 
-def run(path: Path, *, check: bool, sample: bool) -> int:
+def run(path: Path, *, check: bool, sample: bool) -> None:
     if sample:
         say(sys.stdout, *SAMPLE.splitlines())
-        return Code.DONE
+        return
     try:
         config = load(path)
     except ConfigProblem as problem:
@@ -37,7 +37,7 @@ def run(path: Path, *, check: bool, sample: bool) -> int:
         raise CommandError(Code.USAGE, first, others) from None
     if check:
         say(sys.stdout, f"{path} is valid: arbiter {config.name} at {config.address}")
-        return Code.DONE
+        return
     os.umask(0o077)
     writer = LogWriter(sys.stdout.fileno())
     try:
@@ -46,7 +46,6 @@ def run(path: Path, *, check: bool, sample: bool) -> int:
         raise CommandError(Code.FAILED, str(error)) from None
     finally:
         writer.close(0.5)
-    return Code.DONE
 
 
 def _serve(config: ArbiterConfig, writer: LogWriter) -> None:
