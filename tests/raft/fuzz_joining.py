@@ -43,7 +43,7 @@ MESSAGES = [
     encode(message)
     for message in (
         Join("t", "s", "n4", "10.0.0.4:7400", "k", PEM.decode(), ("pg4.example",)),
-        Joined("c", {"n1": "10.0.0.1:7400"}, NodeRole.DATA, "x", "y"),
+        Joined("c", {"n1": "10.0.0.1:7400"}, NodeRole.DATA, "x", "y", {}),
         Admit("t", "n4", "10.0.0.4:7400", "k"),
         Admitted({"n1": "10.0.0.1:7400"}),
         Certify("t", "n4", "10.0.0.4:7400", "k", PEM.decode(), ("pg4.example",)),

@@ -59,6 +59,7 @@ class Leader:
         self.join_server = JoinServer(self.config, self.replica)
         self.replica.start()
         eventually(lambda: self.replica.view().is_leader)
+        self.replica.propose(encode_command(RaiseFormat(FORMAT)), "format", 5.0).result()
 
     def join(self, name, question):
         self.asked = decode_message(question)
@@ -148,7 +149,7 @@ def test_a_version_that_could_not_read_the_log_does_not_join_and_keeps_its_token
     with pytest.raises(JoinError) as error:
         leader.join_server.join("n4", encode(asked))
     assert str(error.value) == (
-        "the cluster uses format 1, but n4 supports only formats up to 0;"
+        f"the cluster uses format {FORMAT}, but n4 supports only formats up to {FORMAT - 1};"
         " install the version that the other members run"
     )
     assert leader.tokens == (token,)
@@ -376,7 +377,6 @@ def test_an_address_that_another_member_has_is_refused_by_name(leader, here):
 
 @only_tls
 def test_a_voter_that_the_quorum_needs_is_not_revoked_and_the_refusal_changes_nothing(leader, here):
-    leader.replica.propose(encode_command(RaiseFormat(FORMAT)), "format", 5.0).result()
     file = yaml.safe_load(here.config.read_text())
     here.config.write_text(yaml.safe_dump(file | {"name": "n1", "members": dict(leader.config.members)}))
     line = leader.invite("n1")

@@ -4,6 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from appliance.cluster.codec import encode_command
+from appliance.cluster.commands import RaiseFormat
+from appliance.cluster.state import FORMAT
 from appliance.cluster.values import NodeRole
 from appliance.config.model import NodeConfig
 from appliance.config.tls import TlsSection
@@ -44,6 +47,7 @@ class Joinable(Cluster):
 
     def invite(self, on):
         self.leader()
+        self.running[on].propose(encode_command(RaiseFormat(FORMAT)), "format", 5.0).result()
         answer = self.servers[on].invite(InviteRequest("i1", "operator", "n3", NodeRole.LEARNER, 60.0), 5.0)
         assert answer.outcome == "accepted", answer
         return decode(answer.message)

@@ -143,7 +143,7 @@ def find(
     ] = 1000,
     member: _Member = None,
     repo: Repo = 1,
-) -> int:
+) -> None:
     """Find the transaction that dropped or changed your data.
 
     It searches the archived WAL for dropped databases, for dropped, truncated and rewritten tables, and for large
@@ -156,7 +156,7 @@ def find(
         "until": cli.ago(seconds_ago("--until", until)) if until else None,
     }
     body = {**period, "min_rows": min_rows, "member": named("--member", member), "repo": repo}
-    return cli.find(body, manner)
+    cli.find(body, manner)
 
 
 @app.command()
@@ -251,11 +251,11 @@ def open_copy(
 
 @app.command()
 @run_options(asks=False)
-def close(manner: RunOptions, reason: Reason = "") -> int:
+def close(manner: RunOptions, reason: Reason = "") -> None:
     """Close the open copy, and free its disk space."""
     from appliance.features.backup.recovery import cli
 
-    return cli.close({"reason": reason}, manner)
+    cli.close({"reason": reason}, manner)
 
 
 def _without_question(what: str, path: str, body: dict[str, object], manner: RunOptions) -> int:

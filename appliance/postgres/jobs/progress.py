@@ -44,7 +44,7 @@ def read_told(path: Path) -> ProgressRecord:
 
 
 def note_file(path: Path) -> Path:
-    """The note has its own file beside the record."""
+    """The note has its own file, because another release takes a record with an unknown field for a failure."""
     return path.with_suffix(".note")
 
 

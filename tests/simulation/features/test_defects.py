@@ -17,6 +17,8 @@ UPGRADE = UpgradeRequest("start", 15)
 @pytest.fixture
 def world():
     with World(0).formed() as world, survived(), patch("tests.simulation.features.services.FAILURES", 0):
+        site = world.active
+        world.until(lambda: [len(each.wanted.members) for each in site.state.sync] == [2], "not all are synchronous")
         yield world
 
 

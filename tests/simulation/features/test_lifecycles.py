@@ -60,7 +60,7 @@ def test_a_member_that_is_elected_during_its_reinitialization_keeps_its_data_and
         ranking, "rank", lambda now, vote: rank(replace(now, state=replace(now.state, operations=())), vote)
     )
     site = world.active
-    world.until(lambda: len(site.state.sync_now.wanted.members) == 2, "a standby is not synchronous")
+    world.until(lambda: [len(each.wanted.members) for each in site.state.sync] == [2], "not all are synchronous")
     if site.leader().host.name == site.state.primary:  # the Raft leader must survive to accept the request
         do(world, requests.Switchover())
     name = min(site.state.sync_now.wanted.members)
