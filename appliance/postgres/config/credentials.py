@@ -16,8 +16,8 @@ REPLICATION_ROLE = "appliance_replication"
 REWIND_ROLE = "appliance_rewind"
 PASSFILE = "pgpass"
 METRICS_ROLE = "appliance_metrics"
-EXPORTER_ROLE = "appliance_exporter"
 """It has no password, and exists only once a member has custom metrics."""
+EXPORTER_ROLE = "appliance_exporter"
 _ENTROPY_BYTES = 24
 
 
