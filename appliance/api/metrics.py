@@ -42,23 +42,23 @@ _NAMING_LABELS = frozenset({"database", "slot"})
 _SEVERITIES = ("degraded", "critical", "stale")
 
 
-def metrics(published: NodeSnapshot, now_s: float, features: FeatureCalls | None = None, *, names: bool = True) -> str:
+def metrics(snapshot: NodeSnapshot, now_s: float, features: FeatureCalls | None = None, *, names: bool = True) -> str:
     """Without `names`, leave out the samples that name a role, a database or a slot."""
     features = features or FeatureCalls()
-    present = CurrentStatus.at(published, now_s)
-    page = Page(scope=published.cluster, name=published.node)
+    status = CurrentStatus.at(snapshot, now_s)
+    page = Page(scope=snapshot.cluster, name=snapshot.node)
     page.hidden_labels = frozenset() if names else _NAMING_LABELS
-    _patroni(page, patroni_document(published, now_s), present)
-    features.collect("metrics", page, present)
-    _node(page, present, features)
-    _cluster(page, present)
-    _agreed(page, published.state)
-    _raft(page, published.raft)
-    _server_certificate(page, published.report.server_certificate)
+    _patroni(page, patroni_document(snapshot, now_s), status)
+    features.collect("metrics", page, status)
+    _node(page, status, features)
+    _cluster(page, status)
+    _agreed(page, snapshot.state)
+    _raft(page, snapshot.raft)
+    _server_certificate(page, snapshot.report.server_certificate)
     return page.text()
 
 
-def _patroni(page: Page, shown: Mapping[str, Any], present: CurrentStatus) -> None:
+def _patroni(page: Page, shown: Mapping[str, Any], status: CurrentStatus) -> None:
     """Export Patroni's metrics from the `/patroni` document."""
     version = "".join(f"{int(part):02}" for part in EMULATED_VERSION.split("."))
     page.gauge("patroni_version", "Emulated Patroni API version, two digits per component.", int(version))
@@ -84,19 +84,19 @@ def _patroni(page: Page, shown: Mapping[str, Any], present: CurrentStatus) -> No
         "1 if this node is the primary in failsafe mode, or confirms such a primary.",
         active,
     )
-    page.gauge("patroni_failsafe_mode_enabled", "1 if failsafe_mode is on.", present.policy.failsafe_mode)
-    in_failsafe = present.me in failsafe_document(present.published)
+    page.gauge("patroni_failsafe_mode_enabled", "1 if failsafe_mode is on.", status.policy.failsafe_mode)
+    in_failsafe = status.me in failsafe_document(status.snapshot)
     page.gauge("patroni_failsafe_member", "1 if this node is listed in /failsafe.", in_failsafe)
     page.gauge("patroni_postgres_timeline", "Timeline of the running PostgreSQL.", shown.get("timeline", 0))
     page.gauge("patroni_dcs_last_seen", "Unix time of the last contact with a quorum.", shown["dcs_last_seen"])
     page.gauge("patroni_pending_restart", "1 if a changed setting needs a restart.", "pending_restart" in shown)
     page.gauge("patroni_is_paused", "1 if automatic failover is off.", "pause" in shown)
     tags = shown.get("tags", {})
-    priority = 0 if present.member.nofailover else tags.get("failover_priority", 1)
+    priority = 0 if status.member.nofailover else tags.get("failover_priority", 1)
     page.gauge("patroni_failover_priority", "Failover priority from the tags; 0 means never promoted.", priority)
-    if present.member.api_url.startswith("https:"):
-        published = present.published
-        expires_s = _expiry_s(published.report.server_certificate) or published.raft.certificate_expires_s
+    if status.member.api_url.startswith("https:"):
+        snapshot = status.snapshot
+        expires_s = _expiry_s(snapshot.report.server_certificate) or snapshot.raft.certificate_expires_s
         page.gauge("patroni_restapi_certificate_expiry", "Unix time at which the API's certificate expires.", expires_s)
 
 
@@ -118,23 +118,23 @@ def _epoch_s(text: str | None) -> float:
     return datetime.fromisoformat(text).timestamp() if text else 0
 
 
-def _node(page: Page, present: CurrentStatus, features: FeatureCalls) -> None:
-    current = findings(present, features)
+def _node(page: Page, status: CurrentStatus, features: FeatureCalls) -> None:
+    current = findings(status, features)
     found = Counter[str](finding.severity for finding in current)
-    page.gauges("appliance_info", "Running pg-appliance version.", "version", {present.published.version: 1})
-    page.gauge("appliance_snapshot_age_seconds", "Time since the last control loop iteration.", present.age_s)
-    page.gauge("appliance_quorum", "1 if this node is in contact with a quorum.", present.in_contact())
-    page.gauge("appliance_quorum_contact_age_seconds", "Time since the last contact with a quorum.", present.contact_s)
-    page.gauge("appliance_primary", "1 if this node is the writable primary and holds the lease.", present.writable)
+    page.gauges("appliance_info", "Running pg-appliance version.", "version", {status.snapshot.version: 1})
+    page.gauge("appliance_snapshot_age_seconds", "Time since the last control loop iteration.", status.age_s)
+    page.gauge("appliance_quorum", "1 if this node is in contact with a quorum.", status.in_contact())
+    page.gauge("appliance_quorum_contact_age_seconds", "Time since the last contact with a quorum.", status.contact_s)
+    page.gauge("appliance_primary", "1 if this node is the writable primary and holds the lease.", status.writable)
     page.gauge(
-        "appliance_lease_left_seconds", "Time left on this node's lease, 0 if it holds none.", present.lease_left_s or 0
+        "appliance_lease_left_seconds", "Time left on this node's lease, 0 if it holds none.", status.lease_left_s or 0
     )
-    seen, meter = present.published.seen, present.published.meter
-    page.gauge("appliance_guard_armed", "1 if the guard holds a deadline for PostgreSQL.", seen.guarded is True)
+    observation, meter = status.snapshot.observation, status.snapshot.meter
+    page.gauge("appliance_guard_armed", "1 if the guard holds a deadline for PostgreSQL.", observation.guarded is True)
     page.gauge(
         "appliance_config_drift",
         "Local settings and files that differ from the cluster configuration.",
-        len(seen.drift),
+        len(observation.drift),
     )
     help_text = "Total time during which this node knew of no writable primary."
     page.counter("appliance_writes_blocked_seconds_total", help_text, meter.blocked_s)
@@ -142,23 +142,23 @@ def _node(page: Page, present: CurrentStatus, features: FeatureCalls) -> None:
         "appliance_loop_seconds", "Duration of control loop iterations.", total=meter.rounds_s, count=meter.rounds
     )
     page.gauge("appliance_loop_longest_seconds", "Longest control loop iteration since startup.", meter.longest_s)
-    _storage(page, present.published)
-    _stalls(page, present.published.report.stalls)
-    if (health := seen.health) is not None:
+    _storage(page, status.snapshot)
+    _stalls(page, status.snapshot.report.stalls)
+    if (health := observation.health) is not None:
         codes = Counter(fault.code for fault in health.faults)
         page.gauges("appliance_faults", "Faults that keep this member from serving all of the data.", "code", codes)
         page.gauge("appliance_health_checked", "1 if the fitness checks have covered every database.", health.checked)
         page.gauge("appliance_xid_age", "Age of the oldest unfrozen transaction ID.", health.xid_age)
         page.gauge("appliance_multixact_age", "Age of the oldest multixact ID.", health.multixact_age)
-        if present.state.primary == present.me:
-            page.gauges("appliance_dead_rows", "Estimated dead rows in user tables.", "database", seen.dead_rows)
+        if status.state.primary == status.me:
+            page.gauges("appliance_dead_rows", "Estimated dead rows in user tables.", "database", observation.dead_rows)
     problems = {severity: found[severity] for severity in _SEVERITIES}
     page.gauges("appliance_problems", "Problems reported by `appliance status`.", "severity", problems)
     help_text = "Problems reported by `appliance status`, by reason code."
     page.rows("appliance_finding", "gauge", help_text, _finding_rows(current))
     rows = _finding_rows(finding for finding in current if finding.application)
     page.rows("appliance_application_finding", "gauge", "The part of appliance_finding about applications.", rows)
-    judged = judge(present, current)
+    judged = judge(status, current)
     cluster = {state: state == judged.cluster for state in get_args(Verdict)}
     page.gauges("appliance_cluster_health", "1 for the current health of the cluster itself.", "state", cluster)
     application = {state: state == judged.application for state in get_args(ApplicationVerdict)}
@@ -173,9 +173,9 @@ def _finding_rows(found: Iterable[Finding]) -> list[dict[str, object]]:
     ]
 
 
-def _storage(page: Page, published: NodeSnapshot) -> None:
+def _storage(page: Page, snapshot: NodeSnapshot) -> None:
     """Export storage metrics per directory. `wal` is absent if it shares the data directory's file system."""
-    storage, instance = published.seen.storage, published.seen.instance
+    storage, instance = snapshot.observation.storage, snapshot.observation.instance
     found = {} if storage is None else {"data": storage.data, **({"wal": storage.wal} if storage.wal else {})}
     found |= {"tablespace": storage.other} if storage is not None and storage.other is not None else {}
     free = {name: place.free_bytes for name, place in found.items() if place.free_bytes is not None}
@@ -187,7 +187,7 @@ def _storage(page: Page, published: NodeSnapshot) -> None:
     page.gauges("appliance_storage_stalled_seconds", help_text, "directory", stalled)
     help_text = "Time for which the postmaster has not accepted a probe connection, 0 if it accepts connections."
     page.gauge("appliance_postmaster_stalled_seconds", help_text, storage.door_stalled_s if storage else None)
-    waited_s = published.seen.unarchived.waited_s if published.seen.unarchived is not None else None
+    waited_s = snapshot.observation.unarchived.waited_s if snapshot.observation.unarchived is not None else None
     page.gauge("appliance_archive_lag_seconds", "Age of the oldest WAL segment that is not archived.", waited_s)
     refused = instance is not None and instance.refuses_writes
     page.gauge("appliance_writes_refused", "1 if new writes are refused because disk space is low.", refused)
@@ -201,13 +201,13 @@ def _stalls(page: Page, stalls: Stalls | None) -> None:
     page.gauge("appliance_fsync_stall_longest_seconds", help_text, max(stalls.fsyncs_s, default=0))
 
 
-def _cluster(page: Page, present: CurrentStatus) -> None:
+def _cluster(page: Page, status: CurrentStatus) -> None:
     """Export member metrics from the latest reports that this node has received."""
-    members = members_view(present.published, present.published.taken_s + present.age_s)
+    members = members_view(status.snapshot, status.snapshot.taken_s + status.age_s)
     ages = {m.name: m.reported_age_s for m in members if m.reported_age_s is not None}
     lags = {m.name: m.lag_bytes for m in members if m.lag_bytes is not None}
     page.gauges("appliance_member_report_age_seconds", "Time since a member's last report.", "member", ages)
-    clocks = {name: seen.clock for name in present.state.members if (seen := present.report(name)) and seen.clock}
+    clocks = {name: seen.clock for name in status.state.members if (seen := status.report(name)) and seen.clock}
     drift = {name: clock.drift for name, clock in clocks.items() if clock.drift is not None}
     ahead = {name: clock.wall_ahead_s for name, clock in clocks.items()}
     help_text = "Drift of a member's monotonic clock relative to the cluster, as a fraction; positive is fast."
@@ -217,7 +217,7 @@ def _cluster(page: Page, present: CurrentStatus) -> None:
     page.gauges(
         "appliance_member_lag_bytes", "Replication lag behind the primary's highest known position.", "member", lags
     )
-    measured = {m.name: lag for m in members if (lag := present.lag(m.name)) is not None}
+    measured = {m.name: lag for m in members if (lag := status.lag(m.name)) is not None}
     receive = {name: lag.receive_s for name, lag in measured.items() if lag.receive_s is not None}
     replay = {name: lag.replay_s for name, lag in measured.items() if lag.replay_s is not None}
     delays = {name: lag.delay_s for name, lag in measured.items()}
@@ -228,11 +228,11 @@ def _cluster(page: Page, present: CurrentStatus) -> None:
 
 def _agreed(page: Page, state: ClusterState) -> None:
     """Export metrics of the cluster state, which are equal on all nodes that have applied the same log."""
-    held, wanted = state.appointment, state.sync_now.wanted
+    appointment, wanted = state.appointment, state.sync_now.wanted
     page.gauge(
         "appliance_epoch",
         "Epoch of the last elected primary; increases with every primary election.",
-        held.epoch if held else 0,
+        appointment.epoch if appointment else 0,
     )
     page.gauge("appliance_config_version", "Version of the cluster configuration.", state.config.version)
     page.gauge(

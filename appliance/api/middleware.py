@@ -78,7 +78,7 @@ class Middleware:
         health = scope["method"] in _READS and name not in _DOCUMENTS
         if health and name == "ui":
             await page_file(
-                scope["path"], self._dispatcher.gateway.published(), public=self._open in {"all", "monitoring"}
+                scope["path"], self._dispatcher.gateway.snapshot(), public=self._open in {"all", "monitoring"}
             )(scope, receive, send)
             return
         if health and not name and is_browser(scope):
@@ -90,7 +90,7 @@ class Middleware:
             return
         scope = {**scope, "path": path}
         identity = self._requester(scope)
-        state = self._dispatcher.gateway.published().state
+        state = self._dispatcher.gateway.snapshot().state
         client, identified = (identity.name, True) if identity else describe_unauthenticated(scope, state)
         ignored_token = identity is None and has_token(scope)
         audit = AuditedRequest(self._record, scope, client, identified=identified, ignored_token=ignored_token)
@@ -104,13 +104,13 @@ class Middleware:
             audit.end()
 
     def _requester(self, scope: Scope) -> Requester | None:
-        return requester(scope, self._token, self._dispatcher.gateway.published().state, time.time())
+        return requester(scope, self._token, self._dispatcher.gateway.snapshot().state, time.time())
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send, *, health: bool) -> None:
         path = scope["path"]
         identity = scope["state"]["requester"]
         if path.split("/")[1] in {"api", "openapi.json"}:
-            across = across_origins(scope, self._dispatcher.gateway.published())
+            across = across_origins(scope, self._dispatcher.gateway.snapshot())
             preflight = Response(status_code=204) if across and scope["method"] == "OPTIONS" else None
             await (preflight or self._rejection(scope) or self._own)(scope, receive, self._with_index(send, across))
         elif health and (identity is not None or self._open != "none"):
@@ -169,7 +169,7 @@ class Middleware:
 
     async def _authorize(self, scope: Scope, receive: Receive) -> tuple[Problem | None, bytes]:
         identity, client = scope["state"]["requester"], scope.get("client")
-        members = self._dispatcher.gateway.published().state.members.values()
+        members = self._dispatcher.gateway.snapshot().state.members.values()
         if client and not await self._allowlist.admits(client[0], members):
             hint = "add the address to http.allowlist in this node's node.yml, or run the command on the node"
             return problem(
@@ -183,7 +183,7 @@ class Middleware:
             body = await _body(scope, receive)
         except ProblemError as error:
             return error.problem, b""
-        scope["state"]["audit"].begin_change(body, self._dispatcher.gateway.published().state.config.document)
+        scope["state"]["audit"].begin_change(body, self._dispatcher.gateway.snapshot().state.config.document)
         return None, body
 
     async def _patroni(self, scope: Scope, receive: Receive, path: str) -> Response:
@@ -203,7 +203,7 @@ class Middleware:
         if path.split("/")[1] == "metrics":
             return Response(self._metrics(is_stranger=is_stranger) if with_body else "", media_type=MEDIA_TYPE)
         secrets = sees_secrets(identity)
-        status, document = read(gateway.published(), path, _query(scope), gateway.now_s(), secrets=secrets)
+        status, document = read(gateway.snapshot(), path, _query(scope), gateway.now_s(), secrets=secrets)
         if is_stranger:
             document = for_strangers(document)
         if not with_body or document is None:
@@ -213,7 +213,7 @@ class Middleware:
     def _metrics(self, *, is_stranger: bool) -> str:
         """Give a client without a token neither names of roles and databases, nor the results of custom queries."""
         gateway = self._dispatcher.gateway
-        text = metrics(gateway.published(), gateway.now_s(), self._dispatcher.features, names=not is_stranger)
+        text = metrics(gateway.snapshot(), gateway.now_s(), self._dispatcher.features, names=not is_stranger)
         return text if is_stranger else text + gateway.own_metrics()
 
     async def _manual(self, scope: Scope, receive: Receive, name: str) -> Response:
@@ -237,10 +237,10 @@ class Middleware:
         async def sending(message: Message) -> None:
             if message["type"] == "http.response.start":
                 gateway = self._dispatcher.gateway
-                present = CurrentStatus.at(gateway.published(), gateway.now_s())
-                age_s = present.contact_s
+                status = CurrentStatus.at(gateway.snapshot(), gateway.now_s())
+                age_s = status.contact_s
                 headers = MutableHeaders(scope=message)
-                headers["x-applied-index"] = str(present.published.raft.index)
+                headers["x-applied-index"] = str(status.snapshot.raft.index)
                 headers["x-applied-age"] = "unknown" if age_s is None else f"{age_s:.3f}"
                 headers["cache-control"] = "no-store"
                 headers.update(more)

@@ -332,11 +332,11 @@ def _announce(state: ClusterState, command: Announce) -> ClusterState | str:
 
 def _remove_member(state: ClusterState, command: RemoveMember) -> ClusterState | str:
     """Remove a member and its join tokens, since a used token would readmit it. The last primary must stay (R7)."""
-    name, held, running = command.node, state.appointment, state.running_operation()
+    name, appointment, running = command.node, state.appointment, state.running_operation()
     if name not in state.members:
         return f"member.unknown: {name} is not a cluster member"
-    if held is not None and held.node == name:
-        return f"member.last_primary: {name} is the primary of epoch {held.epoch}"
+    if appointment is not None and appointment.node == name:
+        return f"member.last_primary: {name} is the primary of epoch {appointment.epoch}"
     if state.bootstrap is not None and state.bootstrap.node == name:
         return f"bootstrap.running: {name} is initializing the cluster"
     if running is not None and name in {running.source, running.target}:
@@ -348,14 +348,14 @@ def _remove_member(state: ClusterState, command: RemoveMember) -> ClusterState |
         if state.members[name].leaving:
             return f"member.synchronous: {name} is still a synchronous standby"
         return replace(state, members={**state.members, name: replace(state.members[name], leaving=True)})
-    if held is not None:
-        held = synchronous.without_holder(held, name)
+    if appointment is not None:
+        appointment = synchronous.without_holder(appointment, name)
     tokens = tuple(token for token in state.tokens if token.member != name)
     return replace(
         state,
         members=left,
         removed=state.removed | {name},
-        appointment=held,
+        appointment=appointment,
         tokens=tokens,
         reclone=state.reclone - {name},
         integrity=replace(
@@ -457,51 +457,53 @@ def _depose(state: ClusterState, command: Depose) -> ClusterState | str:
 
 
 def _release(state: ClusterState, command: Release) -> ClusterState | str:
-    held = state.appointment
-    if held is None or held.epoch != command.epoch or held.node != command.node:
+    appointment = state.appointment
+    if appointment is None or appointment.epoch != command.epoch or appointment.node != command.node:
         return f"epoch.moved: {command.node} is not the current primary in epoch {command.epoch}"
     if state.lease not in UNENDED:
         return f"lease.not_held: the lease of epoch {command.epoch} is already {state.lease}"
     end = command.position
-    opened = held.opened and end is not None and end.timeline == held.timeline
-    if end is not None and progress.reverted(state, Vote(held.epoch, held.node, held.incarnation, end)):
+    opened = appointment.opened and end is not None and end.timeline == appointment.timeline
+    if end is not None and progress.reverted(
+        state, Vote(appointment.epoch, appointment.node, appointment.incarnation, end)
+    ):
         opened = False  # R13b: the directory was reverted, so this is not the true end of its WAL
     if isinstance(command, ReleaseWithCause):
-        held = replace(held, stop=replace(command.stop, killed=command.stop.killed[:REASON_LIMIT]))
+        appointment = replace(appointment, stop=replace(command.stop, killed=command.stop.killed[:REASON_LIMIT]))
     return replace(
         elections.known(state, end),
-        appointment=replace(held, ended=end if opened else None),
+        appointment=replace(appointment, ended=end if opened else None),
         lease=LeaseStatus.RELEASED,
         lease_over=command.reason[:REASON_LIMIT],
     )
 
 
 def _promoted(state: ClusterState, command: Promoted) -> ClusterState | str:
-    held = state.appointment
-    if held is None or held.epoch != command.epoch or held.node != command.node:
+    appointment = state.appointment
+    if appointment is None or appointment.epoch != command.epoch or appointment.node != command.node:
         return f"epoch.moved: {command.node} is not the current primary in epoch {command.epoch}"
-    if command.timeline != held.timeline:
-        return f"timeline.wrong: timeline {held.timeline} was assigned to epoch {held.epoch}"
+    if command.timeline != appointment.timeline:
+        return f"timeline.wrong: timeline {appointment.timeline} was assigned to epoch {appointment.epoch}"
     if not 0 < command.parent < command.timeline:
         return f"timeline.parent: timeline {command.timeline} cannot branch from timeline {command.parent}"
-    if held.opened:
-        return f"timeline.recorded: the promotion in epoch {held.epoch} is already recorded"
+    if appointment.opened:
+        return f"timeline.recorded: the promotion in epoch {appointment.epoch} is already recorded"
     switch = Position(command.timeline, command.switch_lsn)
     children = (*(ended.timeline for ended in command.before[1:]), command.parent)
     known = {child: ended for child, ended in zip(children, command.before, strict=False) if ended.timeline < child}
     return replace(
         state,
-        appointment=replace(held, opened=True),
+        appointment=replace(appointment, opened=True),
         last_known=switch,
         last_known_at=command.at,
         timelines=tuple(
             replace(t, parent=command.parent, switch_lsn=command.switch_lsn)
-            if t.number == held.timeline
+            if t.number == appointment.timeline
             else _completed(t, known.get(t.number))
             for t in state.timelines
         ),
         history=tuple(
-            replace(h, lsn=command.switch_lsn, opened_at=command.at) if h.epoch == held.epoch else h
+            replace(h, lsn=command.switch_lsn, opened_at=command.at) if h.epoch == appointment.epoch else h
             for h in state.history
         ),
     )
@@ -539,15 +541,15 @@ def _rebuild(state: ClusterState, command: Rebuild) -> ClusterState | str:
     member = state.members.get(command.node)
     if member is None:
         return f"member.unknown: {command.node} is not a cluster member"
-    held = state.appointment
-    if held is not None and held.node == command.node and state.last_primary is not None:
-        return f"rebuild.last_primary: {command.node} is the primary of epoch {held.epoch}"
+    appointment = state.appointment
+    if appointment is not None and appointment.node == command.node and state.last_primary is not None:
+        return f"rebuild.last_primary: {command.node} is the primary of epoch {appointment.epoch}"
     if command.node in synchronous.named(state.grounds):
         return f"rebuild.synchronous: {command.node} is a synchronous standby"
-    if held is not None:
-        held = synchronous.without_holder(held, command.node)
+    if appointment is not None:
+        appointment = synchronous.without_holder(appointment, command.node)
     member = replace(member, rebuilding=True, incarnation="")
-    return replace(state, members={**state.members, member.name: member}, appointment=held)
+    return replace(state, members={**state.members, member.name: member}, appointment=appointment)
 
 
 def _rebuilt(state: ClusterState, command: Rebuilt) -> ClusterState | str:
@@ -557,11 +559,11 @@ def _rebuilt(state: ClusterState, command: Rebuilt) -> ClusterState | str:
     if not member.rebuilding:
         return f"rebuild.not_begun: no rewind or reinitialization of {command.node} is in progress"
     member = replace(member, rebuilding=False, incarnation=command.incarnation)
-    held = state.appointment
-    if held is not None and held.node == member.name and state.last_primary is None:  # the standby leader
-        held = replace(held, incarnation=member.incarnation)
+    appointment = state.appointment
+    if appointment is not None and appointment.node == member.name and state.last_primary is None:  # the standby leader
+        appointment = replace(appointment, incarnation=member.incarnation)
     members = {**state.members, member.name: member}
-    return replace(state, members=members, appointment=held, reclone=state.reclone - {member.name})
+    return replace(state, members=members, appointment=appointment, reclone=state.reclone - {member.name})
 
 
 def _recovered(state: ClusterState, command: Recovered) -> ClusterState | str:
@@ -577,14 +579,14 @@ def _recovered(state: ClusterState, command: Recovered) -> ClusterState | str:
         member.name: member if kept.get(member.name) == member.incarnation else replace(member, incarnation="")
         for member in state.members.values()
     }
-    held = state.appointment
-    if held is not None:
+    appointment = state.appointment
+    if appointment is not None:
         for name in (name for name, member in members.items() if not member.incarnation):
-            held = synchronous.without_holder(held, name)
+            appointment = synchronous.without_holder(appointment, name)
     # The lost majority may have archived timelines whose numbers are assigned again, so the stanza is left to it.
     backups = Backups(restored_timeline=state.backups.restored_timeline)
     recovery = Recovery(command.number, kept, stanzas(state) if state.format >= BeginReplay.since_format else ())
-    recovered = replace(state, recovery=recovery, members=members, appointment=held)
+    recovered = replace(state, recovery=recovery, members=members, appointment=appointment)
     running = state.running_task()
     if running is not None:
         ended = operations.advance(recovered, AdvanceOperation(running.id, Phase.FAILED, command.at, "quorum recovery"))

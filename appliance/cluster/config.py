@@ -465,16 +465,16 @@ def policy_in_force(state: ClusterState) -> Policy:
     own deadline, and a margin meant for a longer ttl could consume the whole lease. New values apply from the next
     primary election (R3). Raises ConfigError like `read_policy`.
     """
-    held = state.appointment
+    appointment = state.appointment
     policy = stored_policy(state.config, follows=state.site is not None and state.last_primary is None)
-    if held is None:
+    if appointment is None:
         return policy
-    renew_s = min(policy.renew_interval_s, held.ttl_s / 12)
+    renew_s = min(policy.renew_interval_s, appointment.ttl_s / 12)
     return replace(
         policy,
-        ttl_s=held.ttl_s,
-        clock_drift=held.clock_drift,
-        guard_margin_s=held.guard_margin_s,
+        ttl_s=appointment.ttl_s,
+        clock_drift=appointment.clock_drift,
+        guard_margin_s=appointment.guard_margin_s,
         renew_interval_s=renew_s,
     )
 

@@ -11,16 +11,21 @@ from appliance.cluster.values import UNENDED, Position, Timeline, Vote
 
 def accepted(state: ClusterState, node: str) -> AcceptedLoss | None:
     """Return the loss that the running operation accepts for this node as successor of the current primary."""
-    asked, held = state.running_operation(), state.appointment
-    if asked is None or held is None or asked.target != node or asked.epoch != held.epoch:
+    asked, appointment = state.running_operation(), state.appointment
+    if asked is None or appointment is None or asked.target != node or asked.epoch != appointment.epoch:
         return None
     return asked.accepted
 
 
 def stated_stopped(state: ClusterState) -> bool:
     """Return whether the running operation declares the last primary stopped."""
-    asked, held = state.running_operation(), state.appointment
-    return asked is not None and held is not None and asked.epoch == held.epoch and stopped(state, asked.accepted)
+    asked, appointment = state.running_operation(), state.appointment
+    return (
+        asked is not None
+        and appointment is not None
+        and asked.epoch == appointment.epoch
+        and stopped(state, asked.accepted)
+    )
 
 
 def stopped(state: ClusterState, accepted: AcceptedLoss | None) -> bool:
@@ -35,8 +40,11 @@ def loss_refused(state: ClusterState, accepted: AcceptedLoss, own: Position, top
     primary. Only the end of its lease does (R3, R4).
     """
     if state.lease in UNENDED and state.appointment is not None:
-        held = state.appointment
-        return f"lease.held: {held.node} may still accept writes in epoch {held.epoch}, and these votes do not fence it"
+        appointment = state.appointment
+        return (
+            f"lease.held: {appointment.node} may still accept writes in epoch {appointment.epoch},"
+            f" and these votes do not fence it"
+        )
     if own < accepted.candidate:
         return (
             f"loss.candidate: the candidate has WAL only up to {shown(own)}, but the loss was accepted for"

@@ -50,9 +50,9 @@ def votes_suffice(state: ClusterState, votes: Collection[Vote]) -> str | None:
 
 def votes_in_words(state: ClusterState, votes: Collection[Vote]) -> str:
     """Explain why sufficient votes are sufficient. The text follows the number of votes."""
-    held, voters = state.appointment, {vote.node: vote.incarnation for vote in votes}
-    if held is not None and not synchronous.suffice(_grounds(state, votes), voters):
-        return f"including one with all WAL of {held.node}, which was shut down cleanly"
+    appointment, voters = state.appointment, {vote.node: vote.incarnation for vote in votes}
+    if appointment is not None and not synchronous.suffice(_grounds(state, votes), voters):
+        return f"including one with all WAL of {appointment.node}, which was shut down cleanly"
     return synchronous.shown(state.grounds, voters)
 
 
@@ -65,11 +65,11 @@ def _grounds(state: ClusterState, votes: Iterable[Vote]) -> tuple[Grounds, ...]:
     return (replace(now, holders=now.holders | have), *before)
 
 
-def _began_with(held: Appointment, position: Position) -> bool:
+def _began_with(appointment: Appointment, position: Position) -> bool:
     """Return whether `position` includes the primary's starting WAL. Its new timeline counts only after promotion."""
-    if position.timeline == held.start.timeline:  # an adopted primary stays on this timeline (R20)
-        return position.lsn >= held.start.lsn
-    return held.opened and position.timeline == held.timeline
+    if position.timeline == appointment.start.timeline:  # an adopted primary stays on this timeline (R20)
+        return position.lsn >= appointment.start.lsn
+    return appointment.opened and position.timeline == appointment.timeline
 
 
 def _reach_the_end(state: ClusterState, votes: Iterable[Vote]) -> bool:
@@ -106,12 +106,12 @@ def _is_ancestor(state: ClusterState, candidate: Position, timeline: int) -> boo
 
 def astray(state: ClusterState, vote: Vote) -> bool:
     """Whether the vote counts only with an accepted loss: its WAL has diverged (R12) or was reverted (R13b)."""
-    held = state.appointment
+    appointment = state.appointment
     if progress.reverted(state, vote):
         return True
-    if held is None or not held.opened or vote.position.timeline == held.timeline:
+    if appointment is None or not appointment.opened or vote.position.timeline == appointment.timeline:
         return False
-    return not _is_ancestor(state, vote.position, held.timeline)
+    return not _is_ancestor(state, vote.position, appointment.timeline)
 
 
 def eligible(state: ClusterState, vote: Vote) -> str | None:
@@ -236,14 +236,20 @@ def may_run_on(state: ClusterState, votes: Iterable[Vote], accepted: AcceptedLos
 
     After a pause it has no deadline. Only its own vote, its release or an operator's statement shows it has stopped.
     """
-    held = state.appointment
-    if held is None or not held.unguarded or state.lease is LeaseStatus.RELEASED or data_loss.stopped(state, accepted):
+    appointment = state.appointment
+    if (
+        appointment is None
+        or not appointment.unguarded
+        or state.lease is LeaseStatus.RELEASED
+        or data_loss.stopped(state, accepted)
+    ):
         return None
-    if any(vote.node == held.node and vote.incarnation == held.incarnation for vote in votes):
+    if any(vote.node == appointment.node and vote.incarnation == appointment.incarnation for vote in votes):
         return None
     return (
-        f"lease.unguarded: {held.node} may be running without a lease deadline because the cluster was paused; start"
-        f" its node process, or power off its host and confirm that with --allow-data-loss --stopped {held.node}"
+        f"lease.unguarded: {appointment.node} may be running without a lease deadline"
+        f" because the cluster was paused; start"
+        f" its node process, or power off its host and confirm that with --allow-data-loss --stopped {appointment.node}"
     )
 
 
@@ -254,21 +260,26 @@ def vouched_for(state: ClusterState, votes: Iterable[Vote], accepted: AcceptedLo
     after its failsafe confirmation has expired. The configuration is ignored, because that primary may have missed a
     change.
     """
-    held, voters = state.appointment, {vote.node: vote.incarnation for vote in votes}
-    if held is None or state.lease is LeaseStatus.RELEASED or data_loss.stopped(state, accepted):
+    appointment, voters = state.appointment, {vote.node: vote.incarnation for vote in votes}
+    if appointment is None or state.lease is LeaseStatus.RELEASED or data_loss.stopped(state, accepted):
         return None
-    member = state.members.get(held.node)
-    if member is None or member.incarnation != held.incarnation:
+    member = state.members.get(appointment.node)
+    if member is None or member.incarnation != appointment.incarnation:
         return None  # R13a: a quorum recovery dropped its data, and the operator declared it permanently stopped
-    if not any(listed.wanted.failsafe for listed in state.sync) or voters.get(held.node) == held.incarnation:
+    if (
+        not any(listed.wanted.failsafe for listed in state.sync)
+        or voters.get(appointment.node) == appointment.incarnation
+    ):
         return None
     if synchronous.silences(state.sync, voters):
         return None
     members = ", ".join(sorted(synchronous.union(state.sync)[0])) or "the other members"
     return (
-        f"failsafe.votes_missing: {held.node} may still accept writes in failsafe mode, confirmed by {members}, and the"
-        f" votes do not rule that out; bring back one of them or the host of {held.node}, or power off that host and"
-        f" confirm that with --allow-data-loss --stopped {held.node}"
+        f"failsafe.votes_missing: {appointment.node} may still accept writes in failsafe mode,"
+        f" confirmed by {members}, and the"
+        f" votes do not rule that out; bring back one of them or the host of {appointment.node},"
+        f" or power off that host and"
+        f" confirm that with --allow-data-loss --stopped {appointment.node}"
     )
 
 

@@ -108,12 +108,12 @@ def _with_changes(event: Event, before: ClusterState, after: ClusterState) -> Ev
 
 def _about(event: Event, state: ClusterState) -> Mapping[str, object]:
     """Return the part of the state that the event describes."""
-    held, member = state.appointment, state.members.get(event.subject)
+    appointment, member = state.appointment, state.members.get(event.subject)
     match event.kind:
         case "config.changed":
             return dict(_leaves(state.config.document))
-        case "primary.appointed" if held is not None:
-            return {"primary": held.node, "epoch": held.epoch, "timeline": held.timeline}
+        case "primary.appointed" if appointment is not None:
+            return {"primary": appointment.node, "epoch": appointment.epoch, "timeline": appointment.timeline}
         case "sync.changed" if state.sync:
             return {"waits_for": whom(state.sync[0].wanted, state.format)}
         case "member.changed" | "member.tagged" if member is not None:
@@ -248,8 +248,8 @@ def _primary(
             opened = _event("primary.opened", node, text, Order(at=at))
             yield _since(after.history[-1].election_at if after.history else "", opened)
         case Depose() | Release():
-            held = before.appointment
-            node = held.node if held is not None else ""
+            appointment = before.appointment
+            node = appointment.node if appointment is not None else ""
             text = wording.LEASE_ENDED.render(after.format, node=node)
             yield _event("primary.ended", node, text, Order("", command.reason, command.at))
 

@@ -22,16 +22,16 @@ def guard(state: ClusterState, command: SetGuarded) -> ClusterState | str:
     The flag is set before the deadline is removed, and cleared after it is restored. It can be set only while the lease
     is held: a primary whose lease is contested or revoked must stop in time.
     """
-    held = state.appointment
-    if held is None or held.epoch != command.epoch:
+    appointment = state.appointment
+    if appointment is None or appointment.epoch != command.epoch:
         return f"epoch.moved: epoch {command.epoch} is not the current epoch"
     if command.pauses != state.pauses:
         return "cluster.paused: the cluster was paused or resumed in the meantime"
-    if held.unguarded is not command.guarded:
-        return f"lease.guarded: this deadline status is already recorded for epoch {held.epoch}"
+    if appointment.unguarded is not command.guarded:
+        return f"lease.guarded: this deadline status is already recorded for epoch {appointment.epoch}"
     if not command.guarded and (state.pause is None or state.lease is not LeaseStatus.HELD):
         return "cluster.not_paused: only the lease holder of a paused cluster may run without a lease deadline"
-    return replace(state, appointment=replace(held, unguarded=not command.guarded))
+    return replace(state, appointment=replace(appointment, unguarded=not command.guarded))
 
 
 def maintain(state: ClusterState, command: SetMaintenance) -> ClusterState | str:

@@ -141,19 +141,19 @@ def restore_refuses(state: ClusterState, kind: OperationKind) -> str | None:
 
 def _move_refused(state: ClusterState, operation: Operation) -> str | None:
     """Check a switchover or failover. Only one runs at a time; a switchover needs a primary, a failover a target."""
-    running, held = state.running_operation(), state.appointment
+    running, appointment = state.running_operation(), state.appointment
     if state.standby_leader is not None:
         return "cluster.standby: a standby cluster has no primary; see `appliance promote-cluster`"
     if running is not None:
         return f"operation.running: {running.kind} {running.id} is in progress ({running.phase})"
-    if held is None or operation.epoch != held.epoch:
+    if appointment is None or operation.epoch != appointment.epoch:
         return f"epoch.moved: epoch {operation.epoch} is not the current epoch"
-    refused = _target_refused(state, operation) or _loss_refused(operation, held)
+    refused = _target_refused(state, operation) or _loss_refused(operation, appointment)
     if refused is not None or operation.kind is OperationKind.FAILOVER:
         return refused
     if state.lease is not LeaseStatus.HELD:
         return "cluster.no_primary: a switchover needs a primary; use failover"
-    return busy(state, {held.node, operation.target})
+    return busy(state, {appointment.node, operation.target})
 
 
 def busy(state: ClusterState, names: set[str]) -> str | None:
@@ -180,7 +180,7 @@ def _target_refused(state: ClusterState, operation: Operation) -> str | None:
     return None
 
 
-def _loss_refused(operation: Operation, held: Appointment) -> str | None:
+def _loss_refused(operation: Operation, appointment: Appointment) -> str | None:
     """Check that a data loss is accepted only in a failover, and with the positions that the operator was shown."""
     accepted = operation.accepted
     if not operation.allow_data_loss and accepted is None:
@@ -189,8 +189,8 @@ def _loss_refused(operation: Operation, held: Appointment) -> str | None:
         return (
             "loss.unconfirmed: only a failover can accept data loss, and the requester must confirm the reported amount"
         )
-    if accepted.stopped not in {"", held.node}:
-        return f"loss.stopped: the last primary is {held.node}, not {accepted.stopped}"
+    if accepted.stopped not in {"", appointment.node}:
+        return f"loss.stopped: the last primary is {appointment.node}, not {accepted.stopped}"
     return None
 
 
@@ -205,8 +205,12 @@ def _steps_refused(state: ClusterState, operation: Operation) -> str | None:
             return f"member.unknown: {name} is not a cluster member"
         if member.role is NodeRole.WITNESS:
             return f"member.witness: {name} is a witness and has no PostgreSQL"
-        if operation.kind is OperationKind.REINIT and (held := state.last_primary) is not None and held.node == name:
-            return f"rebuild.last_primary: {name} is the primary of epoch {held.epoch}: switch over first"
+        if (
+            operation.kind is OperationKind.REINIT
+            and (appointment := state.last_primary) is not None
+            and appointment.node == name
+        ):
+            return f"rebuild.last_primary: {name} is the primary of epoch {appointment.epoch}: switch over first"
     for other in state.under_way:
         shared = names & ({other.source, other.target} if other.kind.moves_primary else _named(other))
         if shared:

@@ -21,11 +21,11 @@ def is_record_end(flushed_lsn: int) -> bool:
 
 def reached_lsn(state: ClusterState, name: str, incarnation: str) -> int:
     """Return the LSN up to which this data directory had complete records on disk; 0 if unknown."""
-    known, held, last = state.reached.get(name), state.appointment, state.last_known
+    known, appointment, last = state.reached.get(name), state.appointment, state.last_known
     lsn = known.lsn if known is not None and known.incarnation == incarnation else 0
-    if held is None or last is None or (held.node, held.incarnation) != (name, incarnation):
+    if appointment is None or last is None or (appointment.node, appointment.incarnation) != (name, incarnation):
         return lsn
-    written_here = held.opened and last.timeline == held.timeline
+    written_here = appointment.opened and last.timeline == appointment.timeline
     return max(lsn, last.lsn) if written_here and is_record_end(last.lsn) else lsn
 
 

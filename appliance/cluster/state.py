@@ -224,10 +224,10 @@ class ClusterState:
     @property
     def grounds(self) -> tuple[Grounds, ...]:
         """The criteria for an election's votes, current first and then earlier ones. Empty before bootstrap."""
-        held = self.appointment
-        if held is None:
+        appointment = self.appointment
+        if appointment is None:
             return ()
-        return (Grounds(held.node, held.incarnation, self.sync, held.holders), *held.before)
+        return (Grounds(appointment.node, appointment.incarnation, self.sync, appointment.holders), *appointment.before)
 
     def counts(self, incarnation: str, recovery: int) -> bool:
         """Return whether a data directory with this ID and recovery number belongs to the current history (R13a).
@@ -242,9 +242,14 @@ class ClusterState:
 
         A primary whose data a quorum recovery did not keep may still be running in a diverged history (R13a).
         """
-        held = self.appointment
-        member = self.members.get(held.node) if held is not None else None
-        return held is not None and held.opened and member is not None and member.incarnation == held.incarnation != ""
+        appointment = self.appointment
+        member = self.members.get(appointment.node) if appointment is not None else None
+        return (
+            appointment is not None
+            and appointment.opened
+            and member is not None
+            and member.incarnation == appointment.incarnation != ""
+        )
 
     def running_operation(self) -> Operation | None:
         """Return the running switchover or failover; there is at most one."""

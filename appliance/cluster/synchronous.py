@@ -162,10 +162,10 @@ def stands_for_commits(grounds: tuple[Grounds, ...], member: Member) -> bool:
     return holds or member.name in named(grounds) or (member.name, member.incarnation) in appointed
 
 
-def without_holder(held: Appointment, node: str) -> Appointment:
+def without_holder(appointment: Appointment, node: str) -> Appointment:
     """Remove a member that discards its data from the holders of this and all earlier grounds (R13)."""
-    before = tuple(replace(each, holders=each.holders - {node}) for each in held.before)
-    return replace(held, holders=held.holders - {node}, before=before)
+    before = tuple(replace(each, holders=each.holders - {node}) for each in appointment.before)
+    return replace(appointment, holders=appointment.holders - {node}, before=before)
 
 
 def sync_set_refused(state: ClusterState, policy: Policy, wanted: SyncSet, primary: str) -> str | None:
@@ -288,42 +288,43 @@ def appended(listed: tuple[SyncVersion, ...], newest: SyncVersion) -> tuple[Sync
 
 def change(state: ClusterState, command: ChangeSync) -> ClusterState | str:
     """Start a change of the synchronous set (R8). Commits wait for the new set once the primary has loaded it."""
-    held, newest = state.appointment, state.sync_now
-    if held is None or held.epoch != command.epoch:
+    appointment, newest = state.appointment, state.sync_now
+    if appointment is None or appointment.epoch != command.epoch:
         return f"epoch.moved: epoch {command.epoch} is not the current epoch"
     if state.lease is not LeaseStatus.HELD or state.election is not None:
         return (
-            f"lease.not_held: no primary can load the synchronous set; the lease of epoch {held.epoch} is {state.lease}"
+            f"lease.not_held: no primary can load the synchronous set;"
+            f" the lease of epoch {appointment.epoch} is {state.lease}"
         )
     if command.version != newest.version + 1:
         return f"sync.version: version {command.version} does not follow the current version, {newest.version}"
-    refused = sync_set_refused(state, policy_in_force(state), command.wanted, held.node)
+    refused = sync_set_refused(state, policy_in_force(state), command.wanted, appointment.node)
     if refused is not None:
         return refused
     if command.wanted.asynchronous and any(listed.wanted.failsafe for listed in state.sync):
         return (
-            f"sync.failsafe: {held.node} may keep running without a quorum until it has loaded a synchronous set"
+            f"sync.failsafe: {appointment.node} may keep running without a quorum until it has loaded a synchronous set"
             " without failsafe_mode"
         )
     if command.wanted == newest.wanted:
         return f"sync.same: version {newest.version} already has this synchronous set"
     step = SyncVersion(command.version, command.epoch, command.wanted)
-    before = () if command.wanted.asynchronous else held.before
-    return replace(state, sync=appended(state.sync, step), appointment=replace(held, before=before))
+    before = () if command.wanted.asynchronous else appointment.before
+    return replace(state, sync=appended(state.sync, step), appointment=replace(appointment, before=before))
 
 
 def finalise(state: ClusterState, command: FinaliseSync) -> ClusterState | str:
     """Finalize the newest set (R8). Only the primary that loaded it may, and only if no newer one exists (T8)."""
-    held, newest = state.appointment, state.sync_now
-    if held is None or held.epoch != command.epoch or newest.epoch != command.epoch:
+    appointment, newest = state.appointment, state.sync_now
+    if appointment is None or appointment.epoch != command.epoch or newest.epoch != command.epoch:
         return f"epoch.moved: epoch {command.epoch} is not the current epoch"
-    if not held.opened:
-        return f"sync.not_open: {held.node} has not been promoted in epoch {held.epoch} yet"
+    if not appointment.opened:
+        return f"sync.not_open: {appointment.node} has not been promoted in epoch {appointment.epoch} yet"
     if command.version != newest.version:
         return f"sync.version: the current version is {newest.version}, not {command.version}"
     if state.settled:
         return f"sync.final: version {newest.version} is already finalized"
-    settled = replace(held, before=(), holders=frozenset({held.node}))
+    settled = replace(appointment, before=(), holders=frozenset({appointment.node}))
     return replace(state, sync=(newest,), appointment=settled)
 
 

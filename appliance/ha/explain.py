@@ -110,27 +110,29 @@ def explain(
 
 
 def _primary(state: ClusterState) -> PrimaryExplained | None:
-    held = state.last_primary
-    if held is None:
+    appointment = state.last_primary
+    if appointment is None:
         return None
-    entry = _entry(state, held.epoch)
+    entry = _entry(state, appointment.epoch)
     since = entry.at if entry is not None else ""
-    return PrimaryExplained(held.node, held.epoch, held.timeline, since, _why_primary(state, held))
+    return PrimaryExplained(
+        appointment.node, appointment.epoch, appointment.timeline, since, _why_primary(state, appointment)
+    )
 
 
 def _entry(state: ClusterState, epoch: int) -> HistoryEntry | None:
     return next((entry for entry in reversed(state.history) if entry.epoch == epoch), None)
 
 
-def _why_primary(state: ClusterState, held: Appointment) -> Reason:
+def _why_primary(state: ClusterState, appointment: Appointment) -> Reason:
     if state.lease is not LeaseStatus.HELD:
         over = state.lease_over or "an election started before it expired"
-        return Reason("primary.ended", f"its lease of epoch {held.epoch} is {state.lease}: {over}")
-    entry = _entry(state, held.epoch)
+        return Reason("primary.ended", f"its lease of epoch {appointment.epoch} is {state.lease}: {over}")
+    entry = _entry(state, appointment.epoch)
     why = _because(entry) if entry is not None else "its election is no longer in the history"
-    if not held.opened:
-        return Reason("primary.opening", f"elected in epoch {held.epoch}, not accepting writes yet: {why}")
-    return Reason("primary.open", f"primary of epoch {held.epoch} on timeline {held.timeline}: {why}")
+    if not appointment.opened:
+        return Reason("primary.opening", f"elected in epoch {appointment.epoch}, not accepting writes yet: {why}")
+    return Reason("primary.open", f"primary of epoch {appointment.epoch} on timeline {appointment.timeline}: {why}")
 
 
 def _because(entry: HistoryEntry) -> str:
@@ -149,25 +151,29 @@ def _failover(
     found: Field,
     contact_s: float | None,
 ) -> Reason:
-    held = state.appointment
-    if held is None:
+    appointment = state.appointment
+    if appointment is None:
         return Reason("cluster.not_initialised", "the cluster is not bootstrapped, so there is no primary")
     if contact_s is None or contact_s > policy.failure_timeout_s:
         since = "since this node started" if contact_s is None else f"for {contact_s:.1f} s"
         return Reason("quorum.none", f"this node has had no contact with a quorum {since}, so it cannot fail over")
     if state.standby_leader is not None:
-        text = f"a standby cluster has no primary; {held.node} is the standby leader, and is replaced if it fails"
+        text = (
+            f"a standby cluster has no primary; {appointment.node} is the standby leader, and is replaced if it fails"
+        )
         return Reason("cluster.standby", text)
     if state.frozen:
         return Reason("upgrade.running", "an upgrade of PostgreSQL has stopped the cluster; no primary is elected now")
     if state.lease is not LeaseStatus.HELD:
         return _vacant(state, found)
-    if not held.opened:
-        return Reason("primary.opening", f"{held.node} was elected in epoch {held.epoch} and is being promoted")
-    seen = reports.get(held.node)
+    if not appointment.opened:
+        return Reason(
+            "primary.opening", f"{appointment.node} was elected in epoch {appointment.epoch} and is being promoted"
+        )
+    seen = reports.get(appointment.node)
     if seen is not None and seen.age_s <= policy.failure_timeout_s:
-        return _stalled(state, reports, policy, seen) or _heard(held, seen)
-    return _silent(state, held, seen, policy, found)
+        return _stalled(state, reports, policy, seen) or _heard(appointment, seen)
+    return _silent(state, appointment, seen, policy, found)
 
 
 def _vacant(state: ClusterState, found: Field) -> Reason:
@@ -204,8 +210,8 @@ def _stalled(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Pol
     return Reason("primary.stalled", f"{name}: {reason}; {release}: {then}")
 
 
-def _heard(held: Appointment, seen: ReportSeen) -> Reason:
-    report, heard = seen.report, f"{held.node} reported {seen.age_s:.1f} s ago"
+def _heard(appointment: Appointment, seen: ReportSeen) -> Reason:
+    report, heard = seen.report, f"{appointment.node} reported {seen.age_s:.1f} s ago"
     if report.running and report.in_recovery is False:
         return _open(report, heard)
     return Reason("primary.not_writable", f"{heard} that its PostgreSQL is {report.status}: {report.doing}")
@@ -225,10 +231,12 @@ def _open(report: Report, heard: str) -> Reason:
     return Reason("primary.open", f"{heard} and accepts writes: no failover is needed")
 
 
-def _silent(state: ClusterState, held: Appointment, seen: ReportSeen | None, policy: Policy, found: Field) -> Reason:
+def _silent(
+    state: ClusterState, appointment: Appointment, seen: ReportSeen | None, policy: Policy, found: Field
+) -> Reason:
     """Explain an unreachable primary that still holds its lease. Votes that fence it need not wait for that (R9)."""
     since = "has not reported" if seen is None else f"has not reported for {seen.age_s:.1f} s"
-    silent = f"{held.node} {since}"
+    silent = f"{appointment.node} {since}"
     until = f"its lease expires {policy.depose_after_s:.2f} s after the last confirmed renewal"
     if not elections.fences_by_votes(state):
         return Reason("lease.held", f"{silent}; {until}, and no election starts before then (failover.fencing: lease)")
@@ -268,9 +276,9 @@ def _member(state: ClusterState, reports: Mapping[str, ReportSeen], found: Field
 
 
 def _why_member(state: ClusterState, found: Field, member: Member, candidate: Candidate) -> Reason:
-    held = state.appointment
-    if held is not None and held.node == member.name and state.lease is LeaseStatus.HELD:
-        return _why_primary(state, held)
+    appointment = state.appointment
+    if appointment is not None and appointment.node == member.name and state.lease is LeaseStatus.HELD:
+        return _why_primary(state, appointment)
     if member.role is NodeRole.WITNESS:
         return Reason("candidate.data", "a witness has no PostgreSQL and never becomes primary")
     if state.standby_leader is not None:
@@ -298,10 +306,10 @@ def _why_member(state: ClusterState, found: Field, member: Member, candidate: Ca
 
 def _instead(state: ClusterState) -> tuple[str, str]:
     """Return two phrases: which member is primary, and when another one could be elected."""
-    primary, held = state.primary, state.appointment
-    if primary is None or held is None:
+    primary, appointment = state.primary, state.appointment
+    if primary is None or appointment is None:
         return "there is no primary", "now"
-    return f"{primary} is primary of epoch {held.epoch}", f"if {primary} were lost now"
+    return f"{primary} is primary of epoch {appointment.epoch}", f"if {primary} were lost now"
 
 
 # Changes

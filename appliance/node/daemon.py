@@ -473,7 +473,7 @@ class _Node:
         # Take over what an earlier node process has left: its jobs, a running PostgreSQL and its lease.
         self._features.kill_leftovers()
         self._upgrade.remove_scratch()
-        self._local.settle()
+        self._local.take_over_job()
         self._keeper.adopt()
         self._loop.step()  # the API starts when a snapshot has been published
 
@@ -490,7 +490,7 @@ class _Node:
     def _reload_node_file(self) -> None:
         """Start reading node.yml after a SIGHUP, and apply a finished read. A reload operation also starts one."""
         if self._signals.take_hangup():
-            snapshot = self._gateway.published()
+            snapshot = self._gateway.snapshot()
             self._reloader.ask(snapshot.taken_s, snapshot.state, snapshot.policy)
         self._reloader.take()
 
@@ -515,7 +515,7 @@ class _Node:
     def _fatal_failure(self) -> str:
         """Return why the node cannot go on, such as the end of a thread that it needs, or an empty string."""
         failure = self._certificates.failure or self._api.failure or self._raft_events.failure
-        return failure or outdated_members_problem(self._gateway.published())
+        return failure or outdated_members_problem(self._gateway.snapshot())
 
     def _end(self) -> int:
         """Leave the cluster in the way that the reason for the stop calls for. Only SIGINT stops PostgreSQL."""
@@ -584,7 +584,7 @@ class _Node:
         return self._policies.of(self._state())
 
     def _snapshot(self) -> NodeSnapshot | None:
-        return self._gateway.published() if self._is_ready else None
+        return self._gateway.snapshot() if self._is_ready else None
 
     def _credentials(self) -> Credentials | None:
         return self._local.passwords.credentials

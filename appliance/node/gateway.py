@@ -75,13 +75,13 @@ def _index_now(replica: Replica[ClusterState]) -> IndexAnswer:
 
 def _takes_effect(request: Request, now: NodeSnapshot, before: NodeSnapshot) -> bool:
     """Return whether the members are still carrying out a change that has no operation to wait for."""
-    state, held, primary = now.state, now.state.appointment, now.reports.get(now.state.primary or "")
+    state, appointment, primary = now.state, now.state.appointment, now.reports.get(now.state.primary or "")
     if isinstance(request, Configure) and loading_config(state, now.reports):
         return True
-    if held is None or primary is None or primary.age_s > FRESH_S or primary.report.in_recovery is not False:
+    if appointment is None or primary is None or primary.age_s > FRESH_S or primary.report.in_recovery is not False:
         return False
     if isinstance(request, Pause | Resume):  # R17.1: until then, the guard's deadline applies as before
-        return held.unguarded != (state.pause is not None) and bound(state) is None
+        return appointment.unguarded != (state.pause is not None) and bound(state) is None
     declared = now.policy.logical.declared.keys() - before.policy.logical.declared.keys()
     if isinstance(request, Configure) and declared - state.logical_slots.kept.keys():
         return True
@@ -184,21 +184,21 @@ class NodeGateway:
         self._replica = replica
         self._join_server = join_server
         self._binaries = binaries
-        self._published: NodeSnapshot | None = None
+        self._snapshot: NodeSnapshot | None = None
         self._pool = ThreadPoolExecutor(max_workers=4, thread_name_prefix="operator")
         self._readers = ThreadPoolExecutor(max_workers=2, thread_name_prefix="reader")
         """a separate pool, because unauthenticated reads must not delay operator requests"""
         self._closed = threading.Event()
         self._queries = queries
 
-    def publish(self, published: NodeSnapshot) -> None:
+    def publish(self, snapshot: NodeSnapshot) -> None:
         """Store the latest status snapshot. Called by the control loop only."""
-        self._published = published
+        self._snapshot = snapshot
 
-    def published(self) -> NodeSnapshot:
+    def snapshot(self) -> NodeSnapshot:
         """Return the latest status snapshot. There always is one, because the API starts after the first iteration."""
-        assert self._published is not None
-        return self._published
+        assert self._snapshot is not None
+        return self._snapshot
 
     def raft(self) -> RaftView:
         return raft_view(self._replica.status())
@@ -211,9 +211,9 @@ class NodeGateway:
     def answer_checks(self) -> bytes:
         from appliance.status.doctor import checkup
 
-        published = self.published()
-        known = checkup(CurrentStatus.at(published, self.now_s()))
-        return json.dumps(to_json(HostChecks(published.version, (*known, *self.host())))).encode()
+        snapshot = self.snapshot()
+        known = checkup(CurrentStatus.at(snapshot, self.now_s()))
+        return json.dumps(to_json(HostChecks(snapshot.version, (*known, *self.host())))).encode()
 
     def host(self) -> tuple[HostCheck, ...]:
         from appliance.node.diagnostics.access_checks import access_checks
@@ -224,12 +224,12 @@ class NodeGateway:
         checks = (
             *host_checks(self._replica.status()),
             *setup_checks(self._config, self._binaries()),
-            *production_checks(self._config, state=self.published().state),
-            *access_checks(self._config, self.published()),
-            *recovery_checks(self._config, self.published().state),
+            *production_checks(self._config, state=self.snapshot().state),
+            *access_checks(self._config, self.snapshot()),
+            *recovery_checks(self._config, self.snapshot().state),
             *(pgbouncer_checks(self._config.pgbouncer_dir, pooler.port) if (pooler := self._config.pgbouncer) else ()),
         )
-        members = self.published().state.members.values()
+        members = self.snapshot().state.members.values()
         others = {
             m.name: m.postgres for m in members if m.postgres and m.name != self._config.name and not m.maintenance
         }
@@ -279,7 +279,7 @@ class NodeGateway:
             return f"{leader}: {error}"
         if not isinstance(response, IndexAnswer) or response.problem:
             return f"{leader}: {response.problem if isinstance(response, IndexAnswer) else 'unexpected response'}"
-        while self.published().raft.index < response.index:  # responses use the snapshot, not the replica
+        while self.snapshot().raft.index < response.index:  # responses use the snapshot, not the replica
             if time.monotonic() > until_s or self._closed.wait(LEADER_LOOK_S / 10):
                 return f"this node has not applied Raft log entry {response.index} yet"
         return ""
@@ -292,13 +292,13 @@ class NodeGateway:
 
     def _carry_out(self, request: OperatorRequest, until_s: float) -> OperatorAnswer:
         """Forward a request, and wait briefly until the next one would see its effect. A timeout changes no answer."""
-        before, answer = self._published, self._forward(request, until_s)
+        before, answer = self._snapshot, self._forward(request, until_s)
         if answer.outcome != "accepted" or request.dry_run or before is None:
             return answer
         until_s = min(until_s, time.monotonic() + LOAD_LIMIT_S)
         if time.monotonic() < until_s - LEADER_LOOK_S:
             self._catch_up(min(until_s, time.monotonic() + APPLY_LIMIT_S))
-        while _takes_effect(request.wish, self.published(), before):
+        while _takes_effect(request.wish, self.snapshot(), before):
             if time.monotonic() > until_s or self._closed.wait(LEADER_LOOK_S):
                 break
         return answer

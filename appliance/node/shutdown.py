@@ -93,17 +93,19 @@ class StopControl:
     def leaves_server(self) -> bool:
         """Return whether PostgreSQL must outlive the node: it is not adopted yet, or is being returned (R20)."""
         snapshot = self.snapshot
-        if snapshot is None or snapshot.seen.adoption is None:
+        if snapshot is None or snapshot.observation.adoption is None:
             return False
         undone = snapshot.state.adoption is not None and snapshot.state.adoption.phase is AdoptionPhase.UNDONE
-        return undone or (not snapshot.seen.adoption.converted and bool(snapshot.seen.directory.stray_pid))
+        return undone or (
+            not snapshot.observation.adoption.converted and bool(snapshot.observation.directory.stray_pid)
+        )
 
     def postgres_runs(self) -> bool:
         """Return whether PostgreSQL may be running. Check the data directory too, since the guard may be a new one.
 
         An unresponsive guard proves nothing, so the result is then True.
         """
-        self._loop.keeper.look_at_guard()
+        self._loop.keeper.poll_guard()
         guard = self._loop.keeper.guard_status
         held = guard is None or guard.postmaster is not None
         try:
@@ -238,7 +240,7 @@ def _prepares(node: Shutdown) -> bool:
 
 def _has_quorum(node: Shutdown) -> bool:
     """This stays true while Raft leadership changes hands."""
-    contact_s = node.loop.snapshot.seen.contact_s if node.loop.snapshot is not None else None
+    contact_s = node.loop.snapshot.observation.contact_s if node.loop.snapshot is not None else None
     return contact_s is not None and contact_s < LEAVE_LIMIT_S
 
 
@@ -246,13 +248,17 @@ def _checkpoint(node: Shutdown) -> None:
     """Write the dirty buffers while PostgreSQL still serves."""
 
     def is_done() -> bool:
-        seen = node.loop.snapshot.seen if node.loop.snapshot is not None else None
-        return seen is None or (seen.instance is None and not seen.checkpointing) or is_checkpointed(seen, _REASON)
+        observation = node.loop.snapshot.observation if node.loop.snapshot is not None else None
+        return (
+            observation is None
+            or (observation.instance is None and not observation.checkpointing)
+            or is_checkpointed(observation, _REASON)
+        )
 
     def works() -> bool:
-        return node.loop.snapshot is not None and is_working(node.loop.snapshot.seen.activity, 1.0)
+        return node.loop.snapshot is not None and is_working(node.loop.snapshot.observation.activity, 1.0)
 
-    node.loop.intent.rule = lambda _state, seen, _policy: checkpoint_first(seen, _REASON, _REASON)
+    node.loop.intent.rule = lambda _state, observation, _policy: checkpoint_first(observation, _REASON, _REASON)
     node.wait(BLOCKED_S, is_done, works)
     node.loop.intent.rule = no_rule
 
@@ -304,14 +310,14 @@ def _stop_postgres(node: Shutdown) -> bool:
     """Stop PostgreSQL and return whether it is confirmed down. A guard error or timeout does not confirm that."""
     cause = ""
 
-    def await_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decision:
+    def await_stop(state: ClusterState, observation: Observation, policy: Policy) -> Decision:
         nonlocal cause
         # This member will not vote any more, so an election is no reason to kill it.
-        cause = why_kill(state, replace(seen, vote_awaited=False), policy)
-        return replace(stop.await_stop(state, seen, _REASON), rule=await_stop.__name__)
+        cause = why_kill(state, replace(observation, vote_awaited=False), policy)
+        return replace(stop.await_stop(state, observation, _REASON), rule=await_stop.__name__)
 
     def stops() -> bool:
-        return node.loop.snapshot is not None and node.loop.snapshot.seen.stopping_s is not None
+        return node.loop.snapshot is not None and node.loop.snapshot.observation.stopping_s is not None
 
     node.loop.intent.rule = await_stop
     with suppress(GuardError):
@@ -347,16 +353,16 @@ def _await_primary(node: Shutdown) -> None:
 
 
 def _release_lease(node: Shutdown) -> None:
-    held = node.state.appointment
-    if held is None or held.node != node.me or node.state.lease is not LeaseStatus.HELD:
+    appointment = node.state.appointment
+    if appointment is None or appointment.node != node.me or node.state.lease is not LeaseStatus.HELD:
         return
     if keeps_lease_while_down(node.state):
         return
     try:
-        node.notes.end_epoch(held.epoch)
+        node.notes.end_epoch(appointment.epoch)
     except OSError:
         return  # the next process could resume the epoch while the release is still in flight
     end = node.loop.clean_end()
     reason = f"{node.me} was shut down{'' if end else ' without a shutdown checkpoint'}"
-    command = encode_command(Release(held.epoch, node.me, reason, end, wall_time()))
+    command = encode_command(Release(appointment.epoch, node.me, reason, end, wall_time()))
     node.replica.propose(command, secrets.token_hex(8), RELEASE_LIMIT_S).result()

@@ -50,7 +50,7 @@ class Subscribers:
         if step is not None:
             self.upgrade.start(step, snapshot.state)
         with contained("Priorities", self.defects.record):
-            self.priorities.follow(self._urgent_processes(snapshot.seen))
+            self.priorities.follow(self._urgent_processes(snapshot.observation))
         self.clients.route(snapshot)
         self.site_lease.policy = snapshot.policy
         self.features.step(snapshot)
@@ -68,12 +68,12 @@ class Subscribers:
         self._start_api(snapshot)
 
     def _start_api(self, snapshot: NodeSnapshot) -> None:
-        lease = snapshot.seen.lease
+        lease = snapshot.observation.lease
         self.api.start(snapshot.taken_s, renewing=lease is not None and lease.adopted)
 
-    def _urgent_processes(self, seen: Observation) -> Processes:
+    def _urgent_processes(self, observation: Observation) -> Processes:
         """Return the threads and processes that a change of primary waits for."""
-        guard, instance, job = self.keeper.guard_status, seen.instance, self.local.jobs.current
+        guard, instance, job = self.keeper.guard_status, observation.instance, self.local.jobs.current
         postmaster = guard.postmaster.pid if guard and guard.postmaster else 0
         helpers = self.helper_pids
         if instance is not None:
@@ -83,5 +83,5 @@ class Subscribers:
             job.pid if job is not None and job.kind == "rewind" else 0,
             postmaster,
             (*helpers, guard.pid if guard else 0),
-            starting=bool(postmaster) and seen.postmaster is not None and not seen.postmaster.started,
+            starting=bool(postmaster) and observation.postmaster is not None and not observation.postmaster.started,
         )

@@ -263,58 +263,58 @@ class ClusterView:
 
 
 def cluster_view(
-    published: NodeSnapshot, now_s: float, *, secrets: bool = False, features: FeatureCalls | None = None
+    snapshot: NodeSnapshot, now_s: float, *, secrets: bool = False, features: FeatureCalls | None = None
 ) -> ClusterView:
-    present, state = CurrentStatus.at(published, now_s), published.state
+    status, state = CurrentStatus.at(snapshot, now_s), snapshot.state
     features = features or FeatureCalls()
-    views: dict[str, Any] = {**UNUSED, **features.views(present)}
-    advice = (*server_certificate_notices(present), *features.collect("notices", present))
-    advice = tuple(replace(each, hint=usable_hint(state, present.heard(), each.hint)) for each in advice)
-    held, found = state.appointment, findings(present, features)  # last, to include the failures above
-    judged = judge(present, found)
-    spare = can_lose(present) if judged.cluster in {"healthy", "degraded"} else 0
+    views: dict[str, Any] = {**UNUSED, **features.views(status)}
+    advice = (*server_certificate_notices(status), *features.collect("notices", status))
+    advice = tuple(replace(each, hint=usable_hint(state, status.heard(), each.hint)) for each in advice)
+    appointment, found = state.appointment, findings(status, features)  # last, to include the failures above
+    judged = judge(status, found)
+    spare = can_lose(status) if judged.cluster in {"healthy", "degraded"} else 0
     has_application_problem = judged.application in {"degraded", "critical"}
-    members = members_view(published, now_s, secrets=secrets)
+    members = members_view(snapshot, now_s, secrets=secrets)
     views["citus"] = views["citus"] and _with_own_group(views["citus"], found, judged, members)
     return ClusterView(
         **views,
         failed_views=features.failed_views(),
-        name=published.cluster,
-        node=published.node,
-        version=published.version,
+        name=snapshot.cluster,
+        node=snapshot.node,
+        version=snapshot.version,
         verdict=judged.overall,
         cluster_health=judged.cluster,
         application_health=judged.application,
         application_unknown=judged.why_unknown,
         headline=judged.headline,
-        summary=summary(present, judged.headline if has_application_problem else judged.cluster, spare),
+        summary=summary(status, judged.headline if has_application_problem else judged.cluster, spare),
         can_lose=spare,
         problems=found,
         notices=advice,
-        accepted_findings=dict(present.policy.accepted_findings),
-        progressing=bool(published.progress.progressing(now_s)),
+        accepted_findings=dict(status.policy.accepted_findings),
+        progressing=bool(snapshot.progress.progressing(now_s)),
         system_identifier=state.system_identifier,
         primary=state.primary,
-        epoch=held.epoch if held is not None else 0,
-        timeline=held.timeline if held is not None else 0,
-        lease=LeaseView(state.lease.value, rounded(present.lease_left_s)),
-        sync=_sync(present),
+        epoch=appointment.epoch if appointment is not None else 0,
+        timeline=appointment.timeline if appointment is not None else 0,
+        lease=LeaseView(state.lease.value, rounded(status.lease_left_s)),
+        sync=_sync(status),
         members=members,
         adoption=state.adoption,
-        raft=_raft(published),
+        raft=_raft(snapshot),
         config_version=state.config.version,
         format=state.format,
         operation=state.running_operation(),
         last_change=state.history[-1] if state.history else None,
         pause=state.pause,
         failed_bootstrap=state.failed_bootstrap,
-        applied=Applied(published.raft.index, rounded(present.contact_s)),
-        snapshot_age_s=round(present.age_s, 3),
-        quorum=present.in_contact(),
-        waiting_for=published.waiting_for,
-        doing=hidden_message(published.doing),
-        coordinating=published.coordinating,
-        rule=published.rule,
+        applied=Applied(snapshot.raft.index, rounded(status.contact_s)),
+        snapshot_age_s=round(status.age_s, 3),
+        quorum=status.in_contact(),
+        waiting_for=snapshot.waiting_for,
+        doing=hidden_message(snapshot.doing),
+        coordinating=snapshot.coordinating,
+        rule=snapshot.rule,
     )
 
 
@@ -330,9 +330,9 @@ def _with_own_group(
     return replace(citus, groups=tuple(own if each.group == own.group else each for each in citus.groups))
 
 
-def members_view(published: NodeSnapshot, now_s: float, *, secrets: bool = False) -> tuple[MemberView, ...]:
-    present = CurrentStatus.at(published, now_s)
-    members = (_member(present, published.state.members[name]) for name in sorted(published.state.members))
+def members_view(snapshot: NodeSnapshot, now_s: float, *, secrets: bool = False) -> tuple[MemberView, ...]:
+    status = CurrentStatus.at(snapshot, now_s)
+    members = (_member(status, snapshot.state.members[name]) for name in sorted(snapshot.state.members))
     return tuple(members if secrets else map(_without_secrets, members))
 
 
@@ -354,23 +354,23 @@ def rounded(seconds: float | None) -> float | None:
     return None if seconds is None else round(seconds, 3)
 
 
-def _sync(present: CurrentStatus) -> SyncView:
-    wanted = present.state.sync_now.wanted
-    found = durability.reported(present)
+def _sync(status: CurrentStatus) -> SyncView:
+    wanted = status.state.sync_now.wanted
+    found = durability.reported(status)
     return SyncView(
-        mode=present.policy.synchronous_mode,
+        mode=status.policy.synchronous_mode,
         k=wanted.k,
         members=tuple(sorted(wanted.members)),
-        settled=present.state.settled,
+        settled=status.state.settled,
         failsafe=wanted.failsafe,
-        verified=durability.verified(present),
+        verified=durability.verified(status),
         exceptions=found.exceptions if found is not None and wanted.k else (),
-        commit_wait=durability.has_commit_wait(present),
+        commit_wait=durability.has_commit_wait(status),
     )
 
 
-def _raft(published: NodeSnapshot) -> RaftSummary:
-    seen = published.raft
+def _raft(snapshot: NodeSnapshot) -> RaftSummary:
+    seen = snapshot.raft
     return RaftSummary(
         role=seen.role,
         leader=seen.leader,
@@ -385,28 +385,28 @@ def _raft(published: NodeSnapshot) -> RaftSummary:
     )
 
 
-def _member(present: CurrentStatus, member: Member) -> MemberView:
-    seen = present.report(member.name)
-    primary = present.state.primary == member.name
-    heard = seen if seen is not None and seen.age_s <= present.policy.ttl_s else None
-    silent = seen is None or seen.age_s > present.policy.failure_timeout_s
+def _member(status: CurrentStatus, member: Member) -> MemberView:
+    seen = status.report(member.name)
+    primary = status.state.primary == member.name
+    heard = seen if seen is not None and seen.age_s <= status.policy.ttl_s else None
+    silent = seen is None or seen.age_s > status.policy.failure_timeout_s
     report = None if seen is None else seen.report
     host, port = parse_address(member.postgres) or (member.postgres, None)
-    lsn = present.flushed_lsn(report) if report is not None else 0
+    lsn = status.flushed_lsn(report) if report is not None else 0
     health = heard.report.health if heard is not None else None
-    lag = present.lag(member.name)
+    lag = status.lag(member.name)
     left_s = replay_left_s(report) if report is not None and report.lag is not None and not silent else math.inf
     return MemberView(
         name=member.name,
-        role=_role(present, member),
+        role=_role(status, member),
         state=member_state(None if silent else seen, leader=primary),
         host=host,
         port=port,
         api_url=member.api_url,
         timeline=(report.timeline or None) if report is not None else None,
         lsn=format_lsn(lsn) if lsn else None,
-        lag_bytes=None if primary else present.lag_bytes(lsn),
-        replay_lag_bytes=None if primary or report is None else present.lag_bytes(report.replayed_lsn),
+        lag_bytes=None if primary else status.lag_bytes(lsn),
+        replay_lag_bytes=None if primary or report is None else status.lag_bytes(report.replayed_lsn),
         lag_s=lag.receive_s if lag is not None else None,
         replay_lag_s=lag.replay_s if lag is not None else None,
         replay_left_s=None if math.isinf(left_s) else round(left_s, 1),
@@ -420,14 +420,14 @@ def _member(present: CurrentStatus, member: Member) -> MemberView:
         pending_restart=report.pending if report is not None else {},
         config_loaded=None
         if silent or not report or report.in_recovery is None
-        else not lacks_config(present.state, report),
+        else not lacks_config(status.state, report),
         rebuilding=member.rebuilding,
         maintenance=member.maintenance,
-        may_stop=_may_stop(present, member.name),
+        may_stop=_may_stop(status, member.name),
         version=report.version if report is not None else "",
         certificate=report.certificate if report is not None else None,
         watchdog=report.watchdog if report is not None else None,
-        raft=_replica(present, member),
+        raft=_replica(status, member),
         kind=member.role.value,
         server_version=(report.server_version or None) if report is not None else None,
         upstream=(heard.report.upstream or None) if heard is not None else None,
@@ -439,32 +439,32 @@ def _member(present: CurrentStatus, member: Member) -> MemberView:
     )
 
 
-def _may_stop(present: CurrentStatus, name: str) -> bool:
+def _may_stop(status: CurrentStatus, name: str) -> bool:
     """Return False for the primary, a standby that every commit needs, and the running operation's source."""
-    if (operation := present.state.running_operation()) is not None and operation.source == name:
+    if (operation := status.state.running_operation()) is not None and operation.source == name:
         return False
-    wanted, held = present.state.sync_now.wanted, present.state.appointment
+    wanted, appointment = status.state.sync_now.wanted, status.state.appointment
     needed = name in wanted.members and len(wanted.members) <= wanted.k
-    connected = commits.connected(present)
+    connected = commits.connected(status)
     has_no_substitute = name in connected and len(connected) <= wanted.k
-    return held is None or (held.node != name and not needed and not has_no_substitute)
+    return appointment is None or (appointment.node != name and not needed and not has_no_substitute)
 
 
-def _role(present: CurrentStatus, member: Member) -> str:
+def _role(status: CurrentStatus, member: Member) -> str:
     if member.role is NodeRole.WITNESS:
         return "witness"
-    state = present.state
+    state = status.state
     if member.name == (state.adoption.primary if state.adoption and not state.initialised else state.primary):
         return "primary"
     if member.name == state.standby_leader:
         return "standby_leader"
-    return present.synchronous_role(member.name) or "standby"
+    return status.synchronous_role(member.name) or "standby"
 
 
-def _replica(present: CurrentStatus, member: Member) -> MemberReplica:
-    raft = present.published.raft
+def _replica(status: CurrentStatus, member: Member) -> MemberReplica:
+    raft = status.snapshot.raft
     known = raft.members.get(member.name)
-    connected = True if member.name == present.me else raft.peers.get(member.name)
+    connected = True if member.name == status.me else raft.peers.get(member.name)
     return MemberReplica(connected, known.address if known else member.raft, known.role if known else None)
 
 

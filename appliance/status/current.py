@@ -22,28 +22,28 @@ CONTACT_S = 2.0
 
 @frozen
 class CurrentStatus:
-    published: NodeSnapshot
+    snapshot: NodeSnapshot
     age_s: float
 
     @classmethod
-    def at(cls, published: NodeSnapshot, now_s: float) -> "CurrentStatus":
-        return cls(published, max(0.0, now_s - published.taken_s))
+    def at(cls, snapshot: NodeSnapshot, now_s: float) -> "CurrentStatus":
+        return cls(snapshot, max(0.0, now_s - snapshot.taken_s))
 
     @property
     def me(self) -> str:
-        return self.published.node
+        return self.snapshot.node
 
     @property
     def state(self) -> ClusterState:
-        return self.published.state
+        return self.snapshot.state
 
     @property
     def policy(self) -> Policy:
-        return self.published.policy
+        return self.snapshot.policy
 
     @property
     def instance(self) -> InstanceSeen | None:
-        return self.published.seen.instance
+        return self.snapshot.observation.instance
 
     @property
     def fresh(self) -> bool:
@@ -53,7 +53,7 @@ class CurrentStatus:
     @property
     def contact_s(self) -> float | None:
         """Return the time since the last confirmed contact with a quorum, or None if there was none."""
-        known = (self.published.seen.contact_s, self.published.last_renewal_s)
+        known = (self.snapshot.observation.contact_s, self.snapshot.last_renewal_s)
         ages = [age + self.age_s for age in known if age is not None]
         return min(ages, default=None)
 
@@ -63,17 +63,17 @@ class CurrentStatus:
     @property
     def lease_left_s(self) -> float | None:
         """Return the time left on the current epoch's lease, or None if this node does not hold it."""
-        lease, held = self.published.seen.lease, self.state.appointment
-        if lease is None or held is None or self.state.primary != self.me or lease.epoch != held.epoch:
+        lease, appointment = self.snapshot.observation.lease, self.state.appointment
+        if lease is None or appointment is None or self.state.primary != self.me or lease.epoch != appointment.epoch:
             return None
         return max(0.0, lease.left_s - self.age_s)
 
     @property
     def running(self) -> bool:
         """Return whether the local PostgreSQL responds, or did a moment ago, and is not shutting down."""
-        seen = self.published.seen
-        answers = seen.instance is not None or self._answered_lately
-        return seen.postmaster is not None and answers and seen.stopping_s is None and self.fresh
+        observation = self.snapshot.observation
+        answers = observation.instance is not None or self._answered_lately
+        return observation.postmaster is not None and answers and observation.stopping_s is None and self.fresh
 
     @property
     def _answered_lately(self) -> bool:
@@ -81,32 +81,32 @@ class CurrentStatus:
 
         The last response must have come from the current postmaster, not from an earlier one.
         """
-        seen = self.published.seen
-        silent_s = seen.answer_age_s + self.age_s
-        same = seen.postmaster is not None and seen.postmaster.age_s > seen.answer_age_s
+        observation = self.snapshot.observation
+        silent_s = observation.answer_age_s + self.age_s
+        same = observation.postmaster is not None and observation.postmaster.age_s > observation.answer_age_s
         return same and silent_s <= self.policy.failure_timeout_s
 
     @property
     def writable(self) -> bool:
         """Return whether PostgreSQL is running, promoted on its timeline, leased (R5) and open to clients (R5a)."""
-        held, instance = self.state.appointment, self.instance
-        if held is None and self.state.adoption is not None:
+        appointment, instance = self.state.appointment, self.instance
+        if appointment is None and self.state.adoption is not None:
             return self._is_primary_to_adopt(self.state.adoption)
-        if held is None or not held.opened or self.state.primary != self.me or not self.running:
+        if appointment is None or not appointment.opened or self.state.primary != self.me or not self.running:
             return False
         # After a missed poll it is still promoted: it opened in this epoch and has not restarted since.
-        promoted = instance is None or (not instance.in_recovery and instance.timeline == held.timeline)
+        promoted = instance is None or (not instance.in_recovery and instance.timeline == appointment.timeline)
         # R17: while the cluster is paused it needs no lease
-        entitled = (self.lease_left_s or 0.0) > 0.0 or not needs_lease(held, self.published.seen)
-        return promoted and self.published.seen.admitted and entitled
+        entitled = (self.lease_left_s or 0.0) > 0.0 or not needs_lease(appointment, self.snapshot.observation)
+        return promoted and self.snapshot.observation.admitted and entitled
 
     def _is_primary_to_adopt(self, adoption: Adoption) -> bool:
         """R20: before its restart the recorded primary needs no lease, because no election can replace it."""
-        seen, instance = self.published.seen, self.instance
-        if adoption.primary != self.me or not self.running or seen.postmaster is None:
+        observation, instance = self.snapshot.observation, self.instance
+        if adoption.primary != self.me or not self.running or observation.postmaster is None:
             return False
         if instance is None:
-            return seen.unseen_s < min(self.policy.failure_timeout_s, seen.postmaster.age_s)
+            return observation.unseen_s < min(self.policy.failure_timeout_s, observation.postmaster.age_s)
         return not instance.in_recovery and instance.timeline == adoption.timeline
 
     @property
@@ -116,9 +116,9 @@ class CurrentStatus:
 
     def report(self, name: str) -> ReportSeen | None:
         """Return a member's latest report: this node's own, or the one that the Raft leader forwarded."""
-        seen = self.published.reports.get(name)
+        seen = self.snapshot.reports.get(name)
         if name == self.me:
-            return ReportSeen(self.published.report, self.age_s, None if seen is None else seen.clock)
+            return ReportSeen(self.snapshot.report, self.age_s, None if seen is None else seen.clock)
         return None if seen is None else replace(seen, age_s=seen.age_s + self.age_s)
 
     def reports(self) -> dict[str, ReportSeen]:
@@ -132,8 +132,8 @@ class CurrentStatus:
     @property
     def primary_lsn(self) -> int:
         """Return the elected primary's highest known position, or 0. Its real position may be higher."""
-        held = self.state.appointment
-        seen = self.report(held.node) if held is not None else None
+        appointment = self.state.appointment
+        seen = self.report(appointment.node) if appointment is not None else None
         known = self.state.last_known.lsn if self.state.last_known is not None else 0
         return max(known, seen.report.lsn if seen is not None else 0)
 
@@ -182,4 +182,4 @@ class CurrentStatus:
     @property
     def member(self) -> Member:
         """Return this node's member record, with its announced tags and those that operators have set."""
-        return as_known(self.published.seen.me, self.state.members.get(self.me))
+        return as_known(self.snapshot.observation.me, self.state.members.get(self.me))

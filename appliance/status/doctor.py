@@ -26,21 +26,21 @@ _FENCE_SHARE = 0.6
 """of `ttl`: a primary without a renewal stops then (R4)"""
 
 
-def checkup(present: CurrentStatus, features: FeatureCalls | None = None) -> Iterator[HostCheck]:
+def checkup(status: CurrentStatus, features: FeatureCalls | None = None) -> Iterator[HostCheck]:
     features = features or FeatureCalls()
-    found = [*_time(present), *_certificate(present), *_stop_timeout(present), *timeout_checks(present)]
-    if present.member.role is not NodeRole.WITNESS:
-        found += [*_disks(present), *_copy_space(present), *_watchdog(present), *features.collect("checks", present)]
+    found = [*_time(status), *_certificate(status), *_stop_timeout(status), *timeout_checks(status)]
+    if status.member.role is not NodeRole.WITNESS:
+        found += [*_disks(status), *_copy_space(status), *_watchdog(status), *features.collect("checks", status)]
     yield from (HostCheck(*check, advice=True) for check in found)
-    yield from protection_checks(present)
-    yield from (HostCheck(each.code, False, each.message, each.hint) for each in features.failures(present.me))
+    yield from protection_checks(status)
+    yield from (HostCheck(each.code, False, each.message, each.hint) for each in features.failures(status.me))
 
 
 _Found = Iterator[tuple[str, bool, str, str]]
 
 
-def _time(present: CurrentStatus) -> _Found:
-    seen = present.report(present.me)
+def _time(status: CurrentStatus) -> _Found:
+    seen = status.report(status.me)
     if seen is not None and seen.clock is not None:
         ahead_s = seen.clock.wall_ahead_s
         remedy = "run chrony or systemd-timesyncd: schedules, certificates and merged logs depend on the wall clock"
@@ -52,23 +52,23 @@ def _time(present: CurrentStatus) -> _Found:
         )
 
 
-def _certificate(present: CurrentStatus) -> _Found:
-    expires_s = present.published.raft.certificate_expires_s
+def _certificate(status: CurrentStatus) -> _Found:
+    expires_s = status.snapshot.raft.certificate_expires_s
     if expires_s is None:
         return
-    days = (expires_s - present.published.wall_time) / 86400
+    days = (expires_s - status.snapshot.wall_time) / 86400
     remedy = "run `appliance certs show` to see why the certificate was not renewed"
     yield "host.certificate", days > _CERTIFICATE_DAYS, f"the TLS certificate has {days:.0f} days left", remedy
 
 
-def _stop_timeout(present: CurrentStatus) -> _Found:
-    if present.policy.stop_timeout_set:
-        detail = f"a primary is killed after {present.policy.primary_stop_timeout_s:g} s of shutdown, despite progress"
+def _stop_timeout(status: CurrentStatus) -> _Found:
+    if status.policy.stop_timeout_set:
+        detail = f"a primary is killed after {status.policy.primary_stop_timeout_s:g} s of shutdown, despite progress"
         yield "config.stop_timeout", False, detail, "run `appliance config set primary_stop_timeout=null`"
 
 
-def _disks(present: CurrentStatus) -> _Found:
-    for name, place in places(present.published.seen.storage):
+def _disks(status: CurrentStatus) -> _Found:
+    for name, place in places(status.snapshot.observation.storage):
         if place.free_bytes is not None and place.total_bytes:
             share = place.free_bytes / place.total_bytes
             detail = f"{name}: {place.free_bytes >> 20} MiB free ({100 * share:.0f}%)"
@@ -80,29 +80,29 @@ def _disks(present: CurrentStatus) -> _Found:
             )
 
 
-def _copy_space(present: CurrentStatus) -> _Found:
-    seen = present.published.seen
-    free_bytes = seen.storage.data.free_bytes if seen.storage is not None else None
-    if seen.copy_bytes is not None and free_bytes is not None:
-        compresses = seen.storage is not None and seen.storage.data.compresses
-        needed = f"{seen.copy_bytes >> 20} MiB{' before compression' * compresses}"
+def _copy_space(status: CurrentStatus) -> _Found:
+    observation = status.snapshot.observation
+    free_bytes = observation.storage.data.free_bytes if observation.storage is not None else None
+    if observation.copy_bytes is not None and free_bytes is not None:
+        compresses = observation.storage is not None and observation.storage.data.compresses
+        needed = f"{observation.copy_bytes >> 20} MiB{' before compression' * compresses}"
         detail = f"a reinitialization needs about {needed}; {free_bytes >> 20} MiB are free"
         remedy = "add disk space, or keep two other sound copies, so that this member can be rebuilt in place"
-        may_fit = least_stored_bytes(seen.copy_bytes, compresses=compresses) <= free_bytes
+        may_fit = least_stored_bytes(observation.copy_bytes, compresses=compresses) <= free_bytes
         yield "host.copy_space", may_fit, detail, remedy
 
 
-def _watchdog(present: CurrentStatus) -> _Found:
-    seen = present.published.seen.watchdog
+def _watchdog(status: CurrentStatus) -> _Found:
+    seen = status.snapshot.observation.watchdog
     detail = "no watchdog is configured" if seen is None else f"watchdog {seen.device}: {seen.problem or 'usable'}"
     remedy = "run `modprobe softdog`, make the device writable for PostgreSQL's user, and set watchdog.mode in node.yml"
     yield "host.watchdog", seen is not None and not seen.problem, detail, remedy
 
 
-def timeout_checks(present: CurrentStatus) -> _Found:
+def timeout_checks(status: CurrentStatus) -> _Found:
     """Judge the timeouts by the silences and fsync stalls of all members, because the timeouts are the same for all."""
-    reports = {name: seen.report for name, seen in present.published.reports.items() if name in present.state.members}
-    reports[present.me] = present.published.report
+    reports = {name: seen.report for name, seen in status.snapshot.reports.items() if name in status.state.members}
+    reports[status.me] = status.snapshot.report
     found = []
     for name, report in reports.items():
         if report.stalls is not None:
@@ -112,13 +112,13 @@ def timeout_checks(present: CurrentStatus) -> _Found:
     if not found:
         return
     seconds, what = max(found)
-    policy = present.policy
+    policy = status.policy
     detail = (
         f"{what} for {seconds:.1f} s in the last {KEPT_DAYS} days; failure_timeout is {policy.failure_timeout_s:g} s,"
         f" and a primary without a renewal stops after {_FENCE_SHARE * policy.ttl_s:g} s"
     )
     steps = []
-    if settings := advised_settings(_configured(present), seconds):
+    if settings := advised_settings(_configured(status), seconds):
         words = " ".join(f"{key}={value_s}s" for key, value_s in settings.items())
         steps.append(f"`appliance config set {words}`")
     if "ttl" in advised_settings(policy, seconds):
@@ -127,12 +127,12 @@ def timeout_checks(present: CurrentStatus) -> _Found:
     yield "config.timeouts", not steps, detail, remedy if steps else ""
 
 
-def _configured(present: CurrentStatus) -> Policy:
+def _configured(status: CurrentStatus) -> Policy:
     """Return the policy with the `ttl` of the next lease."""
     try:
-        return stored_policy(present.state.config)
+        return stored_policy(status.state.config)
     except ConfigError:  # a newer release has written it
-        return present.policy
+        return status.policy
 
 
 def advised_settings(policy: Policy, stall_s: float) -> dict[str, int]:

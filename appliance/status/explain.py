@@ -25,19 +25,19 @@ class ExplainView:
     explanation: Explanation
 
 
-def explain_view(published: NodeSnapshot, now_s: float, member: str = "") -> ExplainView:
+def explain_view(snapshot: NodeSnapshot, now_s: float, member: str = "") -> ExplainView:
     """Explain all members, or only `member`, which must exist."""
-    present = CurrentStatus.at(published, now_s)
-    found = explain(present.state, present.reports(), present.policy, present.contact_s, seconds_between)
+    status = CurrentStatus.at(snapshot, now_s)
+    found = explain(status.state, status.reports(), status.policy, status.contact_s, seconds_between)
     if member:
         found = replace(found, members=tuple(m for m in found.members if m.member == member))
     return ExplainView(
-        name=present.state.name or published.cluster,
-        node=published.node,
-        applied=Applied(published.raft.index, rounded(present.contact_s)),
-        quorum=present.in_contact(),
-        leader=published.raft.leader,
-        leader_says=published.leader_says,
+        name=status.state.name or snapshot.cluster,
+        node=snapshot.node,
+        applied=Applied(snapshot.raft.index, rounded(status.contact_s)),
+        quorum=status.in_contact(),
+        leader=snapshot.raft.leader,
+        leader_says=snapshot.leader_says,
         explanation=found,
     )
 

@@ -21,66 +21,66 @@ _DRY_RUNS = 100
 """The limit for each number of lost nodes. A tolerance that would need more dry runs is not claimed."""
 
 
-def votes(present: CurrentStatus, without: frozenset[str] = frozenset()) -> tuple[int, int]:
+def votes(status: CurrentStatus, without: frozenset[str] = frozenset()) -> tuple[int, int]:
     """Count the Raft voters that are connected and reporting, and all voters. A hung voter stays connected."""
-    raft = present.published.raft
+    raft = status.snapshot.raft
     voters = {name for name, replica in raft.members.items() if replica.role == "voter"}
-    return sum(raft.peers.get(name, True) for name in voters & present.heard().keys() - without), len(voters)
+    return sum(raft.peers.get(name, True) for name in voters & status.heard().keys() - without), len(voters)
 
 
-def doubtful_voters(present: CurrentStatus) -> frozenset[str]:
+def doubtful_voters(status: CurrentStatus) -> frozenset[str]:
     """Return the members that a quorum must not need: each log entry would wait for a slow journal."""
-    slow = frozenset(name for name, seen in present.heard().items() if has_slow_journal(seen.report.storage))
-    return slow | unreliable(present)
+    slow = frozenset(name for name, seen in status.heard().items() if has_slow_journal(seen.report.storage))
+    return slow | unreliable(status)
 
 
-def can_lose(present: CurrentStatus) -> int:
+def can_lose(status: CurrentStatus) -> int:
     """Return how many nodes, whichever they are, may fail at once while writes continue without an operator.
 
     The answer comes from a dry run of the election on the current reports. Failing one after the other, more nodes may
     be lost, because the synchronous set and the primary move in between.
     """
-    state = present.state
+    state = status.state
     if state.leader is None or state.pause is not None:  # R17
         return 0
-    if state.synchronous and durability.undermined(present):
+    if state.synchronous and durability.undermined(status):
         return 0
-    there, voters = votes(present, without=doubtful_voters(present))
+    there, voters = votes(status, without=doubtful_voters(status))
     if state.primary is None:
-        spare = set(leader_candidates(state, present.heard())) - {state.standby_leader} - unreliable(present)
+        spare = set(leader_candidates(state, status.heard())) - {state.standby_leader} - unreliable(status)
         return max(0, min(there - voters // 2 - 1, len(spare)))
-    standbys = able_standbys(present)
+    standbys = able_standbys(status)
     for count in range(1, there - voters // 2):
         # The worst case always includes the primary.
         losses = islice(combinations(sorted(standbys), min(count - 1, len(standbys))), _DRY_RUNS + 1)
         survivors = [{name: seen for name, seen in standbys.items() if name not in lost} for lost in losses]
-        if len(survivors) > _DRY_RUNS or not all(takes_over(present, left) for left in survivors):
+        if len(survivors) > _DRY_RUNS or not all(takes_over(status, left) for left in survivors):
             return count - 1
     return max(0, there - voters // 2 - 1)
 
 
-def able_standbys(present: CurrentStatus) -> dict[str, ReportSeen]:
+def able_standbys(status: CurrentStatus) -> dict[str, ReportSeen]:
     """Return the standbys that are known to be able to vote without delay, with the latest position known of each."""
-    state, left_out = present.state, unreliable(present)
-    able = {name: seen for name, seen in present.heard().items() if is_able(state.members[name], seen, present.policy)}
+    state, left_out = status.state, unreliable(status)
+    able = {name: seen for name, seen in status.heard().items() if is_able(state.members[name], seen, status.policy)}
     return {
-        name: replace(seen, report=replace(seen.report, lsn=present.flushed_lsn(seen.report)))
+        name: replace(seen, report=replace(seen.report, lsn=status.flushed_lsn(seen.report)))
         for name, seen in able.items()
         if name not in left_out and not why_slow(seen.report.storage)
     }
 
 
-def takes_over(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> bool:
+def takes_over(status: CurrentStatus, left: Mapping[str, ReportSeen]) -> bool:
     """Return whether these standbys would elect a primary that accepts writes."""
-    state, policy = present.state, present.policy
+    state, policy = status.state, status.policy
     if state.last_known is not None:  # R10 measures the lag against the primary's last report
-        state = replace(state, last_known=replace(state.last_known, lsn=present.primary_lsn))
-    if useless_winners(present) & left.keys():  # the one with the most WAL wins, which can be any of them
+        state = replace(state, last_known=replace(state.last_known, lsn=status.primary_lsn))
+    if useless_winners(status) & left.keys():  # the one with the most WAL wins, which can be any of them
         return False
     winner = successor(state, left, policy)
     if winner is None or excluded(state, winner) is not None:
         return False
-    if not any(fit_check(state, present.heard(), name).ok and excluded(state, name) is None for name in left):
+    if not any(fit_check(state, status.heard(), name).ok and excluded(state, name) is None for name in left):
         return False
     # A standby streams from the new primary only after it has replayed the WAL that it has.
     followers = [name for name, seen in left.items() if name != winner and not replays_slowly(seen.report)]
@@ -88,14 +88,14 @@ def takes_over(present: CurrentStatus, left: Mapping[str, ReportSeen]) -> bool:
     return has_standby or not blocks_without_standby(state, policy)
 
 
-def summary(present: CurrentStatus, verdict: str, spare: int) -> str:
+def summary(status: CurrentStatus, verdict: str, spare: int) -> str:
     """Return a line such as `healthy · can lose 1 node · commits are synchronous`."""
-    state = present.state
+    state = status.state
     if verdict == "stale":
-        stuck = present.age_s > present.policy.ttl_s
-        return f"stale · the control loop of {present.me} is stuck" if stuck else f"stale · {present.me} has no quorum"
+        stuck = status.age_s > status.policy.ttl_s
+        return f"stale · the control loop of {status.me} is stuck" if stuck else f"stale · {status.me} has no quorum"
     if state.leader is None:
         return f"{verdict} · no primary{' · election in progress' if state.election else ''}"
     margin = "paused, no failover" if state.pause else f"can lose {spare} node{'s' * (spare != 1)}"
-    commits = f"commits {durability.claim(present)}" if state.primary else "standby cluster, read-only"
+    commits = f"commits {durability.claim(status)}" if state.primary else "standby cluster, read-only"
     return f"{verdict} · {margin} · {commits}"

@@ -48,16 +48,16 @@ class FeatureCalls:
             for item in self.call(feature, part, reference, *arguments, always=always) or ()
         ]
 
-    def primary_findings(self, present: CurrentStatus) -> tuple[Finding, ...] | None:
-        results = [self.call(feature, "findings", feature.primary_findings, present) for feature in FEATURES]
+    def primary_findings(self, status: CurrentStatus) -> tuple[Finding, ...] | None:
+        results = [self.call(feature, "findings", feature.primary_findings, status) for feature in FEATURES]
         return next((found for found in results if found is not None), None)
 
-    def views(self, present: CurrentStatus) -> dict[str, Any]:
+    def views(self, status: CurrentStatus) -> dict[str, Any]:
         return {
             name: view
             for feature in FEATURES
             for name, reference in feature.views.items()
-            if (view := self.call(feature, "view", reference, present)) is not None
+            if (view := self.call(feature, "view", reference, status)) is not None
         }
 
     def page(self, name: str, *arguments: Any) -> Any:

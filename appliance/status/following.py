@@ -16,10 +16,10 @@ from appliance.status.snapshot import Finding
 _CODE = "member.cannot_follow"
 
 
-def following_findings(present: CurrentStatus) -> Iterator[Finding]:
+def following_findings(status: CurrentStatus) -> Iterator[Finding]:
     """Yield the obstacles that no other finding names."""
-    reports = {name: seen.report for name, seen in sorted(present.heard().items())}
-    if (leader := reports.get(present.state.leader or "")) is None:
+    reports = {name: seen.report for name, seen in sorted(status.heard().items())}
+    if (leader := reports.get(status.state.leader or "")) is None:
         return
     for one, other in combinations(reports.values(), 2):
         if one.peers and other.peers and other.node not in one.peers and one.node not in other.peers:
@@ -27,7 +27,7 @@ def following_findings(present: CurrentStatus) -> Iterator[Finding]:
             hint = f"check the network and the firewalls between them; `appliance status` on {one.node} has the error"
             yield Finding(_CODE, "degraded", other.node if one is leader else one.node, message, hint)
     for name, report in reports.items():
-        if _has_data(present, report) and report.passwords_at < leader.passwords_at:
+        if _has_data(status, report) and report.passwords_at < leader.passwords_at:
             message = f"{name} lacks the current passwords, so it could not log in to a new primary"
             hint = f"this is brief after a rotation; otherwise see `appliance logs --member {name}`"
             yield Finding(_CODE, "degraded", name, message, hint)
@@ -36,32 +36,32 @@ def following_findings(present: CurrentStatus) -> Iterator[Finding]:
             yield Finding(_CODE, "degraded", name, message, "compare `appliance certs show` on these members")
 
 
-def unreliable(present: CurrentStatus) -> frozenset[str]:
+def unreliable(status: CurrentStatus) -> frozenset[str]:
     """Return the members on which no claim about a failover may count."""
-    reports = {name: seen.report for name, seen in present.heard().items()}
-    named = {finding.member for finding in following_findings(present)}
+    reports = {name: seen.report for name, seen in status.heard().items()}
+    named = {finding.member for finding in following_findings(status)}
     is_served = any(report.server_certificate and report.server_certificate.expires_at for report in reports.values())
     for name, report in reports.items():
         is_rejected = report.certificate is not None and not report.certificate.usable
-        lacks_server_ca = is_served and report.server_certificate is None and _has_data(present, report)
+        lacks_server_ca = is_served and report.server_certificate is None and _has_data(status, report)
         if is_rejected or lacks_server_ca or _has_alert(report, "member.foreign_passwords"):
             named.add(name)
     return frozenset(named)
 
 
-def useless_winners(present: CurrentStatus) -> frozenset[str]:
+def useless_winners(status: CurrentStatus) -> frozenset[str]:
     """Return the members that an election does not avoid, although clients could not write on them."""
-    reports = {name: seen.report for name, seen in present.heard().items()}
+    reports = {name: seen.report for name, seen in status.heard().items()}
     alerts = [alert for report in reports.values() for alert in report.alerts]
     closed = {alert.subject for alert in alerts if alert.code == "member.port_closed"}
     read_only = {name for name, report in reports.items() if _has_alert(report, "config.read_only")}
-    if present.state.leader in read_only:  # then it is intended
+    if status.state.leader in read_only:  # then it is intended
         read_only = set()
-    return frozenset(name for name in (closed | read_only) & reports.keys() if excluded(present.state, name) is None)
+    return frozenset(name for name in (closed | read_only) & reports.keys() if excluded(status.state, name) is None)
 
 
-def _has_data(present: CurrentStatus, report: Report) -> bool:
-    member = present.state.members[report.node]
+def _has_data(status: CurrentStatus, report: Report) -> bool:
+    member = status.state.members[report.node]
     return member.role is not NodeRole.WITNESS and bool(member.incarnation) and not member.rebuilding
 
 

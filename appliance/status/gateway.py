@@ -11,7 +11,7 @@ from appliance.status.snapshot import HostCheck, Logs, NodeSnapshot
 class Gateway(Protocol):
     """The node's interface for the API."""
 
-    def published(self) -> NodeSnapshot: ...
+    def snapshot(self) -> NodeSnapshot: ...
 
     def submit(self, request: OperatorRequest | InviteRequest, limit_s: float) -> Future[OperatorAnswer]:
         """Forward a request to the Raft leader. The future always completes within about `limit_s`."""

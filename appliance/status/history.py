@@ -31,9 +31,9 @@ class ChangeView(HistoryEntry):
     """whether acknowledged commits are lost; `lost` is set only if that was accepted beforehand"""
 
 
-def history_view(present: CurrentStatus) -> tuple[ChangeView, ...]:
-    kept = (*kept_here(present).directories, *(kept_by_peer(present) or Kept()).directories)
-    return tuple(changes(present.state.history, kept, is_standby=present.state.standby is not None))
+def history_view(status: CurrentStatus) -> tuple[ChangeView, ...]:
+    kept = (*kept_here(status).directories, *(kept_by_peer(status) or Kept()).directories)
+    return tuple(changes(status.state.history, kept, is_standby=status.state.standby is not None))
 
 
 def changes(

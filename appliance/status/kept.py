@@ -7,28 +7,28 @@ from appliance.ha.model.linked.kept import Kept, KeptDirectory
 from appliance.status.current import CurrentStatus
 
 
-def kept_here(present: CurrentStatus) -> Kept:
-    state = present.state
-    found = {name: kept for name in sorted(state.members) if (kept := _directory(present, name)) is not None}
+def kept_here(status: CurrentStatus) -> Kept:
+    state = status.state
+    found = {name: kept for name in sorted(state.members) if (kept := _directory(status, name)) is not None}
     data_members = {member.name for member in state.members.values() if member.role is not NodeRole.WITNESS}
     return Kept(
         directories=tuple(found.values()),
-        unreachable=tuple(sorted(data_members - present.heard().keys() - found.keys())),
+        unreachable=tuple(sorted(data_members - status.heard().keys() - found.keys())),
         undecided=state.site is not None and state.site.gave_up,
     )
 
 
-def kept_by_peer(present: CurrentStatus) -> Kept | None:
+def kept_by_peer(status: CurrentStatus) -> Kept | None:
     """Return the other site's current answer; None if there is none."""
-    linked = present.published.seen.linked
-    peer = linked.site.peer if present.fresh and is_up(present.state, linked) else None
+    linked = status.snapshot.observation.linked
+    peer = linked.site.peer if status.fresh and is_up(status.state, linked) else None
     return None if peer is None else peer.kept
 
 
-def _directory(present: CurrentStatus, name: str) -> KeptDirectory | None:
+def _directory(status: CurrentStatus, name: str) -> KeptDirectory | None:
     """Return the directory that a member keeps, or that it will keep when it returns."""
-    state = present.state
-    seen = present.report(name)
+    state = status.state
+    seen = status.report(name)
     kept = None if seen is None else seen.report.lost
     if kept is not None and kept.operation not in state.zones.dropped:
         return KeptDirectory(name, kept.operation, kept.path, kept.fork, kept.end)

@@ -141,7 +141,7 @@ class NodeSnapshot:
     wall_time: float
     state: ClusterState
     policy: Policy
-    seen: Observation
+    observation: Observation
     report: Report
     reports: Mapping[str, ReportSeen]
     """of all members, as last forwarded by the Raft leader; ages as of `taken_s`"""
@@ -168,9 +168,9 @@ class NodeSnapshot:
 
 def is_primary(snapshot: NodeSnapshot) -> bool:
     """Return whether this node is the elected primary, and its PostgreSQL has been promoted."""
-    held = snapshot.state.appointment
-    instance = snapshot.seen.instance
-    is_elected = snapshot.state.primary == snapshot.node and held is not None and held.opened
+    appointment = snapshot.state.appointment
+    instance = snapshot.observation.instance
+    is_elected = snapshot.state.primary == snapshot.node and appointment is not None and appointment.opened
     return is_elected and instance is not None and not instance.in_recovery
 
 

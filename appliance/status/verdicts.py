@@ -29,21 +29,21 @@ class Verdicts:
     """for example `application blocked; cluster healthy`; one word if both are healthy or stale"""
 
 
-def judge(present: CurrentStatus, found: tuple[Finding, ...]) -> Verdicts:
+def judge(status: CurrentStatus, found: tuple[Finding, ...]) -> Verdicts:
     of_cluster = tuple(finding for finding in found if not finding.application)
     of_application = tuple(finding for finding in found if finding.application)
     cluster = verdict(of_cluster)
     application: ApplicationVerdict = "stale" if cluster == "stale" else verdict(of_application)
-    why_unknown = _why_unknown(present, of_cluster) if application == "healthy" else ""
+    why_unknown = _why_unknown(status, of_cluster) if application == "healthy" else ""
     if why_unknown:
         application = "unknown"
     return Verdicts(verdict(found), cluster, application, why_unknown, _headline(cluster, application, of_application))
 
 
-def _why_unknown(present: CurrentStatus, of_cluster: tuple[Finding, ...]) -> str:
+def _why_unknown(status: CurrentStatus, of_cluster: tuple[Finding, ...]) -> str:
     """Return why the lack of findings says nothing about the applications; empty if it does."""
-    leader = present.state.leader
-    if not present.policy.activity.enabled:
+    leader = status.state.leader
+    if not status.policy.activity.enabled:
         return "activity.enabled is off"
     if leader is None:
         return "there is no primary"
@@ -51,20 +51,20 @@ def _why_unknown(present: CurrentStatus, of_cluster: tuple[Finding, ...]) -> str
         concerns_leader = finding.member in {"", leader}
         if finding.severity == "critical" and concerns_leader and finding.code not in _UNNOTICED_BY_CLIENTS:
             return f"the cluster may not be serving requests ({finding.code})"
-    seen = present.heard().get(leader)
+    seen = status.heard().get(leader)
     if seen is None or seen.report.load is None:
         return f"{leader} has not reported a recent sample of its sessions"
     if spots := seen.report.load.blind_spots:
         return f"{leader}: {spots[0].message}"
-    return _why_worker_unknown(present)
+    return _why_worker_unknown(status)
 
 
-def _why_worker_unknown(present: CurrentStatus) -> str:
+def _why_worker_unknown(status: CurrentStatus) -> str:
     """On a Citus coordinator, name a worker group that has not judged its part of the applications."""
-    if present.policy.citus is None or present.policy.citus.group != COORDINATOR:
+    if status.policy.citus is None or status.policy.citus.group != COORDINATOR:
         return ""
-    for number, link in sorted(linked_groups(present.state).items()):
-        heard = present.published.seen.linked.links.get(link.id)
+    for number, link in sorted(linked_groups(status.state).items()):
+        heard = status.snapshot.observation.linked.links.get(link.id)
         views = heard.groups if heard is not None and heard.up else ()
         if not any(view.group == number and view.application_health == "healthy" for view in views):
             return f"group {number} ({link.peer}) has not reported that its applications are healthy"

@@ -36,7 +36,7 @@ def pages(member, **changes):
         report = replace(value.reports[member].report, **changes)
         value = replace(value, reports={**value.reports, member: ReportSeen(report, 0.3)})
         if me == member:
-            value = replace(value, report=report, seen=replace(value.seen, health=report.health))
+            value = replace(value, report=report, observation=replace(value.observation, health=report.health))
         yield metrics(value, TAKEN_S)
 
 

@@ -42,8 +42,8 @@ def new_id() -> str:
     return secrets.token_hex(8)
 
 
-def find(published: NodeSnapshot, operation: str) -> Operation | None:
-    return next((o for o in published.state.operations if o.id == operation), None)
+def find(snapshot: NodeSnapshot, operation: str) -> Operation | None:
+    return next((o for o in snapshot.state.operations if o.id == operation), None)
 
 
 class Dispatcher:
@@ -59,13 +59,13 @@ class Dispatcher:
         self.closed = True
 
     def cluster(self, *, secrets: bool = False) -> ClusterView:
-        return cluster_view(self.gateway.published(), self.gateway.now_s(), secrets=secrets, features=self.features)
+        return cluster_view(self.gateway.snapshot(), self.gateway.now_s(), secrets=secrets, features=self.features)
 
     async def ask(self, request: OperatorRequest | InviteRequest) -> OperatorAnswer:
         """Forward one request to the Raft leader. Always returns within the submit timeout plus a margin."""
         if isinstance(request, InviteRequest):
             return await self._forward(request)
-        state = self.gateway.published().state
+        state = self.gateway.snapshot().state
         spec = spec_of(request.wish.kind)
         if (unmet := spec.unmet(request.wish, request.right)) is not None:
             return OperatorAnswer("refused", request.id, unmet.code, unmet.detail)
@@ -75,17 +75,17 @@ class Dispatcher:
         answer = await self._forward_with_secrets(request)
         if answer.code == REPEATED:
             await self.caught_up()
-        return self._repeats.conclude(self.gateway.published().state, request, answer)
+        return self._repeats.conclude(self.gateway.snapshot().state, request, answer)
 
     def knows(self, key: str) -> bool:
         """Return whether a request with this key was accepted. A retry of it may name a time that has passed."""
-        return is_known(self.gateway.published().state, key)
+        return is_known(self.gateway.snapshot().state, key)
 
     async def _forward_with_secrets(self, request: OperatorRequest) -> OperatorAnswer:
         """Let a client change a configuration that it has read with hidden values, without losing or learning them."""
         if not isinstance(request.wish, Configure):
             return await self._forward(request)
-        held = self.gateway.published().state.config
+        held = self.gateway.snapshot().state.config
         answer = await self._forward(replace(request, wish=_with_real_values(request.wish, held)))
         return answer if request.right.includes(Right.ADMIN) else _without_real_values(answer, held.document)
 
@@ -122,20 +122,20 @@ class Dispatcher:
 
     async def follow(self, operation: str, limit_s: float) -> Operation | None:
         """Return the operation once it has ended or the timeout expires, or None if this node does not know it."""
-        return await self._until(lambda: self._ended(operation), limit_s) or find(self.gateway.published(), operation)
+        return await self._until(lambda: self._ended(operation), limit_s) or find(self.gateway.snapshot(), operation)
 
     async def follow_progress(self, operation: str, limit_s: float) -> Operation | None:
         """Like `follow`, but the timeout counts from the members' last progress."""
         left_s = limit_s
         while (found := await self.follow(operation, left_s)) is not None and not found.phase.ended:
-            idle_s = self.gateway.published().progress.idle_s(self.gateway.now_s())
+            idle_s = self.gateway.snapshot().progress.idle_s(self.gateway.now_s())
             if (left_s := limit_s - min(idle_s.values(), default=limit_s)) <= 0:
                 break
         return found
 
     async def seen(self, operation: str, limit_s: float) -> Operation | None:
         """Wait until this node has applied the start of an operation that the Raft leader has accepted."""
-        return await self._until(lambda: find(self.gateway.published(), operation), limit_s)
+        return await self._until(lambda: find(self.gateway.snapshot(), operation), limit_s)
 
     async def initialised(self, bootstrap: str, limit_s: float) -> bool:
         """Wait until the cluster is initialized and its primary accepts writes, or this bootstrap has failed."""
@@ -143,15 +143,15 @@ class Dispatcher:
 
     async def configured(self, version: int, limit_s: float) -> bool:
         """Wait until this node has applied a cluster configuration newer than `version`."""
-        newer = lambda: self.gateway.published().state.config.version > version or None  # noqa: E731
+        newer = lambda: self.gateway.snapshot().state.config.version > version or None  # noqa: E731
         return await self._until(newer, limit_s) or False
 
     def _ended(self, operation: str) -> Operation | None:
-        found = find(self.gateway.published(), operation)
+        found = find(self.gateway.snapshot(), operation)
         return found if found is not None and found.phase.ended else None
 
     def _bootstrapped(self, operation: str) -> bool | None:
-        state = self.gateway.published().state
+        state = self.gateway.snapshot().state
         if state.failed_bootstrap is not None and state.failed_bootstrap.operation == operation:
             return False
         return (state.initialised and state.appointment is not None and state.appointment.opened) or None
@@ -183,12 +183,12 @@ def _no_answer(request: OperatorRequest | InviteRequest) -> OperatorAnswer:
     return OperatorAnswer("unknown", request.id, "outcome.unknown", message)
 
 
-def _with_real_values(wish: Configure, held: Config) -> Configure:
+def _with_real_values(request: Configure, held: Config) -> Configure:
     """Fill in the placeholders from `held`, and require that version, so that no newer secret is overwritten."""
-    patch = restored(wish.patch, held.document)
-    if patch == wish.patch or wish.version not in {None, held.version}:
-        return wish
-    return replace(wish, patch=patch, version=held.version)
+    patch = restored(request.patch, held.document)
+    if patch == request.patch or request.version not in {None, held.version}:
+        return request
+    return replace(request, patch=patch, version=held.version)
 
 
 def _without_real_values(answer: OperatorAnswer, document: Mapping[str, object]) -> OperatorAnswer:

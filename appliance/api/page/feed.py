@@ -62,10 +62,10 @@ class Feed:
         gateway = self._dispatcher.gateway
         try:
             while self.viewers and not self._dispatcher.closed:
-                state = gateway.published().state
+                state = gateway.snapshot().state
                 for _ in range(round(FRAME_S / GLANCE_S)):
                     await asyncio.sleep(GLANCE_S)
-                    if gateway.published().state is not state or self._dispatcher.closed:
+                    if gateway.snapshot().state is not state or self._dispatcher.closed:
                         break
                 self._make()
         finally:
@@ -74,7 +74,7 @@ class Feed:
     def _make(self) -> None:
         before, self._shown = (
             self._shown,
-            overview(self._dispatcher.gateway.published(), self._dispatcher.gateway.now_s(), self._dispatcher.features),
+            overview(self._dispatcher.gateway.snapshot(), self._dispatcher.gateway.now_s(), self._dispatcher.features),
         )
         for name in (field.name for field in fields(Overview)):
             value = getattr(self._shown, name)
@@ -90,7 +90,7 @@ async def whole(dispatcher: AtDesk) -> JSONResponse:
 
     The wording may change between releases. Programs should use `/api/v1/cluster`.
     """
-    return answer(overview(dispatcher.gateway.published(), dispatcher.gateway.now_s(), dispatcher.features))
+    return answer(overview(dispatcher.gateway.snapshot(), dispatcher.gateway.now_s(), dispatcher.features))
 
 
 @router.get("/stream", response_class=StreamingResponse, responses={429: {"model": Problem}})

@@ -64,17 +64,17 @@ def standby_shown(cluster: ClusterView) -> StandbyShown | None:
 
 
 def members_shown(
-    present: CurrentStatus, members: Sequence[MemberView], standby: StandbyShown | None
+    status: CurrentStatus, members: Sequence[MemberView], standby: StandbyShown | None
 ) -> tuple[MemberShown, ...]:
     """Return the members in tree order, siblings by zone. During an election, the last primary remains the root."""
-    held, by_name = present.state.appointment, {member.name: member for member in members}
-    root = held.node if held is not None and held.node in by_name else ""
+    appointment, by_name = status.state.appointment, {member.name: member for member in members}
+    root = appointment.node if appointment is not None and appointment.node in by_name else ""
     sources = {m.name: "" if m.name == root or m.role == "witness" else _source(m, by_name, root) for m in members}
-    heard = {name: seen.report for name, seen in present.heard().items()}
+    heard = {name: seen.report for name, seen in status.heard().items()}
 
     def below(source: str, depth: int) -> Iterator[MemberShown]:
         for name in sorted((n for n in sources if sources[n] == source), key=lambda n: (n != root, _zone(by_name[n]))):
-            shown = _shown(present, by_name[name], heard, source, depth)
+            shown = _shown(status, by_name[name], heard, source, depth)
             if standby is not None and name == standby.leader:
                 well = standby.well or by_name[name].maintenance is not None
                 shown = replace(shown, well=well, flowing=standby.well, lag=standby.lag)
@@ -101,13 +101,13 @@ def _source(member: MemberView, members: Mapping[str, MemberView], root: str) ->
 
 
 def _shown(
-    present: CurrentStatus, member: MemberView, heard: Mapping[str, Report], source: str, depth: int
+    status: CurrentStatus, member: MemberView, heard: Mapping[str, Report], source: str, depth: int
 ) -> MemberShown:
-    report, leader = heard.get(member.name), present.published.raft.leader or ""
+    report, leader = heard.get(member.name), status.snapshot.raft.leader or ""
     flowing = report is not None and (report.restoring or (report.streaming and source in heard))
-    state = _state(present, member, report)
-    deposed = present.state.leader is None and present.state.initialised and not source and member.role != "witness"
-    former = "last primary" if present.state.standby is None or present.state.last_primary else "last standby leader"
+    state = _state(status, member, report)
+    deposed = status.state.leader is None and status.state.initialised and not source and member.role != "witness"
+    former = "last primary" if status.state.standby is None or status.state.last_primary else "last standby leader"
     shown = MemberShown(
         name=member.name,
         url=member.api_url,
@@ -117,7 +117,7 @@ def _shown(
         well=member.maintenance is not None or (flowing if source else state == "running"),
         source=source,
         depth=depth,
-        synchronous=present.synchronous_role(member.name) is not None,
+        synchronous=status.synchronous_role(member.name) is not None,
         flowing=flowing,
         lag=""
         if not source
@@ -135,18 +135,18 @@ def _shown(
         log=f"{max(0, heard[leader].vitals.index - report.vitals.index)} behind" if leader in heard else "?",
         config=f"v{report.vitals.config_version}{' not loaded' * (member.config_loaded is False)}"
         f"{', restart pending for ' * bool(report.pending)}{', '.join(sorted(report.pending))}",
-        certificate=_certificate(report, present.published.wall_time),
+        certificate=_certificate(report, status.snapshot.wall_time),
         watchdog=_watchdog(report),
         disk=_disk(report),
     )
 
 
-def _state(present: CurrentStatus, member: MemberView, report: Report | None) -> str:
+def _state(status: CurrentStatus, member: MemberView, report: Report | None) -> str:
     if report is None:
         return "unreachable"
     if member.role == "witness":
         return "running"
-    if present.state.election is not None:
+    if status.state.election is not None:
         return "no vote yet" if report.vote is None else "has voted"
     return member.state
 

@@ -116,22 +116,22 @@ class Overview:
     """null if sampling is off"""
 
 
-def overview(published: NodeSnapshot, now_s: float, features: FeatureCalls | None = None) -> Overview:
+def overview(snapshot: NodeSnapshot, now_s: float, features: FeatureCalls | None = None) -> Overview:
     features = features or FeatureCalls()
-    known = list(features.failures(published.node))
-    shown = _overview(published, now_s, features)
+    known = list(features.failures(snapshot.node))
+    shown = _overview(snapshot, now_s, features)
     # The health status is derived before the panels, so a panel that starts or stops failing outdates it.
-    return shown if list(features.failures(published.node)) == known else _overview(published, now_s, features)
+    return shown if list(features.failures(snapshot.node)) == known else _overview(snapshot, now_s, features)
 
 
-def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> Overview:
-    present, state = CurrentStatus.at(published, now_s), published.state
-    view = cluster_view(published, now_s, features=features)
-    unix_s, standby = published.wall_time + present.age_s, standby_shown(view)
+def _overview(snapshot: NodeSnapshot, now_s: float, features: FeatureCalls) -> Overview:
+    status, state = CurrentStatus.at(snapshot, now_s), snapshot.state
+    view = cluster_view(snapshot, now_s, features=features)
+    unix_s, standby = snapshot.wall_time + status.age_s, standby_shown(view)
     is_electing = state.election is not None and view.verdict != "stale" and view.pause is None
     return Overview(
         name=view.name,
-        cluster_id=published.raft.cluster_id,
+        cluster_id=snapshot.raft.cluster_id,
         node=view.node,
         unix_s=round(unix_s, 1),
         quorum=view.quorum,
@@ -139,17 +139,17 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
         verdict=view.verdict,
         summary=view.summary,
         subjects=_subjects(view),
-        notice=published.leader_says if is_electing else _notice(view),
+        notice=snapshot.leader_says if is_electing else _notice(view),
         paused=view.pause is not None,
         problems=view.problems,
         primary=view.primary,
-        lease=_lease(present),
-        members=members_shown(present, view.members, standby),
-        raft=" · ".join(_raft(present, now_s)),
+        lease=_lease(status),
+        members=members_shown(status, view.members, standby),
+        raft=" · ".join(_raft(status, now_s)),
         connections=_connections(view),
-        operations=tuple(_progress(present, o, features) for o in state.operations if not o.phase.ended),
-        leadership=_leadership(history_view(present), _moment(unix_s)),
-        trends=_trends(published.recent.samples),
+        operations=tuple(_progress(status, o, features) for o in state.operations if not o.phase.ended),
+        leadership=_leadership(history_view(status), _moment(unix_s)),
+        trends=_trends(snapshot.recent.samples),
         events=_events(state.events),
         backups=features.page("backups", view.backup) if view.backup else None,
         slots=(features.page("slots", to_json(view.logical_slots)) or ()) if view.logical_slots else (),
@@ -158,7 +158,7 @@ def _overview(published: NodeSnapshot, now_s: float, features: FeatureCalls) -> 
         sites=sites_shown(view),
         citus=features.page("citus", view.citus, view.verdict != "stale") if view.citus else None,
         routers="".join(features.page("routers", {"routers": to_json(view.routers)}) or ()) if view.routers else "",
-        activity=features.page("activity", present) if present.policy.activity.enabled else None,
+        activity=features.page("activity", status) if status.policy.activity.enabled else None,
     )
 
 
@@ -195,19 +195,19 @@ def _terms(rest: Rest) -> str:
     return f" by {rest.requester}{until}{reason}"
 
 
-def _lease(present: CurrentStatus) -> LeaseShown:
-    ttl_s, seen = present.policy.ttl_s, present.report(present.state.primary or "")
-    if present.state.primary == present.me:
-        left_s = present.lease_left_s or 0.0
+def _lease(status: CurrentStatus) -> LeaseShown:
+    ttl_s, seen = status.policy.ttl_s, status.report(status.state.primary or "")
+    if status.state.primary == status.me:
+        left_s = status.lease_left_s or 0.0
     else:
         left_s = ttl_s - seen.age_s if seen is not None and seen.report.renew_epoch is not None else 0.0
     return LeaseShown(round(max(0.0, left_s), 1), ttl_s)
 
 
-def _raft(present: CurrentStatus, now_s: float) -> Iterator[str]:
-    raft, recent = present.published.raft, present.published.recent
+def _raft(status: CurrentStatus, now_s: float) -> Iterator[str]:
+    raft, recent = status.snapshot.raft, status.snapshot.recent
     yield f"leader {raft.leader}" if raft.leader else "no leader"
-    yield "{} of {} votes".format(*votes(present))
+    yield "{} of {} votes".format(*votes(status))
     yield f"term {raft.term}"
     yield f"index {raft.index}"
     yield f"fsync p99 {1000 * raft.fsync_p99_s:.1f} ms"
@@ -228,10 +228,10 @@ def _connections(view: ClusterView) -> Mapping[str, str]:
     }
 
 
-def _progress(present: CurrentStatus, operation: Operation, features: FeatureCalls) -> Progress:
+def _progress(status: CurrentStatus, operation: Operation, features: FeatureCalls) -> Progress:
     if operation.task is not None and operation.kind is not OperationKind.REINIT:
-        return _task_progress(present, operation, operation.task.member or present.state.primary or "", features)
-    if operation.kind in PAGE_CHECKS and (leader := present.heard().get(present.state.leader or "")):
+        return _task_progress(status, operation, operation.task.member or status.state.primary or "", features)
+    if operation.kind in PAGE_CHECKS and (leader := status.heard().get(status.state.leader or "")):
         return Progress(
             f"{operation.kind}{_origin(operation)}", ("pages",), _copied(leader.report), leader.report.progress
         )
@@ -239,24 +239,24 @@ def _progress(present: CurrentStatus, operation: Operation, features: FeatureCal
     title = f"{operation.kind}{target}{_origin(operation)}"
     if operation.phase is Phase.SCHEDULED:
         return Progress(title, (Phase.SCHEDULED,), 0, f"starts at {_moment(operation.due_unix_s or 0.0)}")
-    if operation.kind is OperationKind.UPGRADE and (parts := features.page("upgrade_progress", present, operation)):
+    if operation.kind is OperationKind.UPGRADE and (parts := features.page("upgrade_progress", status, operation)):
         return Progress(title, *parts)
     if operation.kind.moves_primary and operation.phase in _MOVING:
         return Progress(title, _MOVING, _MOVING.index(operation.phase), operation.message)
     steps, done = tuple(step.member for step in operation.steps), sum(step.done for step in operation.steps)
-    seen = present.report(operation.step.member) if operation.step is not None else None
+    seen = status.report(operation.step.member) if operation.step is not None else None
     if seen is None:
         return Progress(title, steps, done, operation.message)
     return Progress(title, steps, done + _copied(seen.report), seen.report.progress or seen.report.doing)
 
 
-def _task_progress(present: CurrentStatus, operation: Operation, member: str, features: FeatureCalls) -> Progress:
+def _task_progress(status: CurrentStatus, operation: Operation, member: str, features: FeatureCalls) -> Progress:
     """Show a backup, drill or restore. Its member reports the bytes and the estimate for the current phase."""
     title = f"{features.page('task_title', operation, member) or operation.kind}{_origin(operation)}"
     steps = tuple(_RESTORING.values()) if operation.kind is OperationKind.RESTORE else (member or "primary",)
     if operation.phase is not Phase.RUNNING and operation.phase in _RESTORING:
         return Progress(title, steps, tuple(_RESTORING).index(operation.phase), operation.message)
-    seen = present.heard().get(member)
+    seen = status.heard().get(member)
     if seen is None:
         return Progress(title, steps, 0, f"waiting for {member or 'a primary'}")
     return Progress(title, steps, _copied(seen.report), seen.report.progress)

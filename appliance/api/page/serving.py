@@ -49,7 +49,7 @@ def to_the_page(status: int) -> Response:
     return HTMLResponse(_TO_THE_PAGE, status, {"cache-control": "no-store"})
 
 
-def page_file(path: str, published: NodeSnapshot, *, public: bool) -> Response:
+def page_file(path: str, snapshot: NodeSnapshot, *, public: bool) -> Response:
     """Serve a file without authentication; none holds cluster data. `public` allows revealing member hosts."""
     if path not in _FILES:
         return (
@@ -57,7 +57,7 @@ def page_file(path: str, published: NodeSnapshot, *, public: bool) -> Response:
             if "." in path
             else RedirectResponse("/ui/", 302)
         )
-    found = (_ORIGIN.fullmatch(member.api_url) for member in published.state.members.values())
+    found = (_ORIGIN.fullmatch(member.api_url) for member in snapshot.state.members.values())
     # A content security policy cannot express an IPv6 address.
     members = sorted({f"{url[1]}://{url[2] if public and url[2] else '*'}:{url[3]}" for url in found if url})
     headers = {
@@ -69,7 +69,7 @@ def page_file(path: str, published: NodeSnapshot, *, public: bool) -> Response:
     return Response(content, headers=headers, media_type=media_type)
 
 
-def across_origins(scope: Scope, published: NodeSnapshot) -> Mapping[str, str]:
+def across_origins(scope: Scope, snapshot: NodeSnapshot) -> Mapping[str, str]:
     """Return CORS headers if the request has the cluster ID, which only a client with read access can know."""
     named = QueryParams(scope["query_string"]).get("cluster_id", "")
-    return _ACROSS if named and compare_digest(named.encode(), published.raft.cluster_id.encode()) else {}
+    return _ACROSS if named and compare_digest(named.encode(), snapshot.raft.cluster_id.encode()) else {}

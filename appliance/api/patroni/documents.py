@@ -38,30 +38,30 @@ Document = dict[str, object]
 
 
 def read(
-    published: NodeSnapshot, path: str, query: Mapping[str, str], now_s: float, *, secrets: bool = False
+    snapshot: NodeSnapshot, path: str, query: Mapping[str, str], now_s: float, *, secrets: bool = False
 ) -> tuple[int, object | None]:
     """Return the status and body for a GET outside `/api`. A body of None means an empty response."""
     match tidy(path).split("/")[1]:
         case "patroni":
-            return 200, patroni_document(published, now_s)
+            return 200, patroni_document(snapshot, now_s)
         case "cluster":
-            return 200, cluster_document(published, now_s)
+            return 200, cluster_document(snapshot, now_s)
         case "history":
-            return 200, history_document(published.state)
+            return 200, history_document(snapshot.state)
         case "config":
             return (
-                (200, config_document(published.state, secrets=secrets))
-                if published.state.config.version
+                (200, config_document(snapshot.state, secrets=secrets))
+                if snapshot.state.config.version
                 else (502, None)
             )
         case "failsafe":
-            confirming = failsafe_document(published)
+            confirming = failsafe_document(snapshot)
             return (200, confirming) if confirming else (502, None)
         case "liveness" | "readiness":
-            return health(published, path, query, now_s), None
+            return health(snapshot, path, query, now_s), None
         case _:
-            document = patroni_document(published, now_s, tags_limit_bytes=HEALTH_TAGS_BYTES)
-            return health(published, path, query, now_s), document
+            document = patroni_document(snapshot, now_s, tags_limit_bytes=HEALTH_TAGS_BYTES)
+            return health(snapshot, path, query, now_s), document
 
 
 def for_strangers(document: object) -> object:
@@ -82,10 +82,10 @@ def config_document(state: ClusterState, *, secrets: bool) -> Document:
     }
 
 
-def failsafe_document(published: NodeSnapshot) -> Mapping[str, str]:
+def failsafe_document(snapshot: NodeSnapshot) -> Mapping[str, str]:
     """Return the primary and the standbys that must confirm it without a quorum (R16). Empty if the mode is off."""
-    state = published.state
-    if not published.policy.failsafe_mode:
+    state = snapshot.state
+    if not snapshot.policy.failsafe_mode:
         return {}
     confirming = vouchers(state.sync)
     if state.appointment is not None and confirming:
@@ -96,38 +96,38 @@ def failsafe_document(published: NodeSnapshot) -> Mapping[str, str]:
     return {member.name: f"{member.api_url}/patroni" for member in members if member is not None}
 
 
-def patroni_document(published: NodeSnapshot, now_s: float, *, tags_limit_bytes: int | None = None) -> Document:
+def patroni_document(snapshot: NodeSnapshot, now_s: float, *, tags_limit_bytes: int | None = None) -> Document:
     """Return the body of `/patroni` and of the health checks."""
-    present = CurrentStatus.at(published, now_s)
-    state, report, seen = published.state, published.report, published.seen
-    document: Document = {"state": report.status, "role": _role(present)}
-    if present.instance is not None:
-        document |= _instance(present)
-    synchronous = present.synchronous_role(present.me)
+    status = CurrentStatus.at(snapshot, now_s)
+    state, report, observation = snapshot.state, snapshot.report, snapshot.observation
+    document: Document = {"state": report.status, "role": _role(status)}
+    if status.instance is not None:
+        document |= _instance(status)
+    synchronous = status.synchronous_role(status.me)
     optional = {
         synchronous or "sync_standby": synchronous is not None,
-        "cluster_unlocked": state.leader is None or not present.in_contact(present.policy.ttl_s),
+        "cluster_unlocked": state.leader is None or not status.in_contact(status.policy.ttl_s),
         "pending_restart": bool(report.pending),
         "pause": state.pause is not None,
-        "watchdog_failed": seen.watchdog is not None and seen.watchdog.keeps_from_promotion,
-        "failsafe_mode_is_active": seen.vouched_by is not None or seen.promised_left_s > 0,
+        "watchdog_failed": observation.watchdog is not None and observation.watchdog.keeps_from_promotion,
+        "failsafe_mode_is_active": observation.vouched_by is not None or observation.promised_left_s > 0,
     }
     document |= {key: True for key, shown in optional.items() if shown}
     if report.pending:
         document["pending_restart_reason"] = to_json(hidden_pending(report.pending))
-    document |= _scheduled_restart(state, present.me)
-    document["dcs_last_seen"] = _last_contact(published)
-    if tags := present.member.tags:
+    document |= _scheduled_restart(state, status.me)
+    document["dcs_last_seen"] = _last_contact(snapshot)
+    if tags := status.member.tags:
         document["tags"] = dict(tags) if tags_limit_bytes is None else _smallest(tags, tags_limit_bytes)
-    document |= _site(present.member)
-    identifier = state.system_identifier or seen.directory.system_identifier
+    document |= _site(status.member)
+    identifier = state.system_identifier or observation.directory.system_identifier
     if identifier:
         document["database_system_identifier"] = identifier
     document["patroni"] = {
         "version": EMULATED_VERSION,
-        "scope": published.cluster,
-        "name": published.node,
-        "implementation": f"pg-appliance {published.version or __version__}",
+        "scope": snapshot.cluster,
+        "name": snapshot.node,
+        "implementation": f"pg-appliance {snapshot.version or __version__}",
     }
     return document
 
@@ -147,20 +147,20 @@ def _smallest(tags: Mapping[str, Scalar], limit_bytes: int) -> Document:
     return {name: value for name, value in tags.items() if name in kept}
 
 
-def _role(present: CurrentStatus) -> str:
+def _role(status: CurrentStatus) -> str:
     """Return the local PostgreSQL's actual role. While it does not respond, infer the role from the lease."""
-    standby = "standby_leader" if present.state.standby_leader == present.me else "replica"
-    if present.instance is not None:
-        return standby if present.instance.in_recovery else "primary"
-    if present.member.role is NodeRole.WITNESS:
+    standby = "standby_leader" if status.state.standby_leader == status.me else "replica"
+    if status.instance is not None:
+        return standby if status.instance.in_recovery else "primary"
+    if status.member.role is NodeRole.WITNESS:
         return "witness"
-    if present.published.seen.directory.kind is not DirectoryKind.CLUSTER:
+    if status.snapshot.observation.directory.kind is not DirectoryKind.CLUSTER:
         return "uninitialized"
-    return "primary" if present.state.primary == present.me else standby
+    return "primary" if status.state.primary == status.me else standby
 
 
-def _instance(present: CurrentStatus) -> Document:
-    instance, report = present.instance, present.published.report
+def _instance(status: CurrentStatus) -> Document:
+    instance, report = status.instance, status.snapshot.report
     assert instance is not None
     document: Document = {"timeline": instance.timeline}
     if report.postmaster_start:
@@ -171,15 +171,15 @@ def _instance(present: CurrentStatus) -> Document:
         document["xlog"] = {
             "received_location": instance.received_lsn,
             "replayed_location": instance.replayed_lsn,
-            "replayed_timestamp": present.published.replay_timestamp,
-            "paused": present.published.replay_paused,
+            "replayed_timestamp": status.snapshot.replay_timestamp,
+            "paused": status.snapshot.replay_paused,
         }
-        state = replication_state(present)
+        state = replication_state(status)
         document |= {} if state is None else {"replication_state": state}
     else:
         document["xlog"] = {"location": instance.lsn}
-    if present.published.walsenders:
-        document["replication"] = to_json(present.published.walsenders)
+    if status.snapshot.walsenders:
+        document["replication"] = to_json(status.snapshot.walsenders)
     return document
 
 
@@ -191,20 +191,20 @@ def _timestamp(text: str) -> str:
         return text
 
 
-def _last_contact(published: NodeSnapshot) -> int:
+def _last_contact(snapshot: NodeSnapshot) -> int:
     """Return the Unix time of the last quorum contact, or 0. With its Raft DCS, Patroni always reported now."""
-    contact_s = CurrentStatus(published, 0.0).contact_s
-    return 0 if contact_s is None else int(published.wall_time - contact_s)
+    contact_s = CurrentStatus(snapshot, 0.0).contact_s
+    return 0 if contact_s is None else int(snapshot.wall_time - contact_s)
 
 
-def cluster_document(published: NodeSnapshot, now_s: float) -> Document:
+def cluster_document(snapshot: NodeSnapshot, now_s: float) -> Document:
     """Return the body of `/cluster`: the members that run PostgreSQL, sorted by name."""
-    present = CurrentStatus.at(published, now_s)
-    members = sorted(published.state.members.values(), key=lambda member: member.name)
-    gone = published.seen.away  # Patroni omits offline members, and monitoring tools count the list
-    shown = [_member(present, m) for m in members if m.role is not NodeRole.WITNESS and m.name not in gone]
-    paused = {"pause": True} if published.state.pause is not None else {}
-    return {"members": shown, "scope": published.cluster, **paused, **_scheduled_switchover(published.state)}
+    status = CurrentStatus.at(snapshot, now_s)
+    members = sorted(snapshot.state.members.values(), key=lambda member: member.name)
+    gone = snapshot.observation.away  # Patroni omits offline members, and monitoring tools count the list
+    shown = [_member(status, m) for m in members if m.role is not NodeRole.WITNESS and m.name not in gone]
+    paused = {"pause": True} if snapshot.state.pause is not None else {}
+    return {"members": shown, "scope": snapshot.cluster, **paused, **_scheduled_switchover(snapshot.state)}
 
 
 def _scheduled(state: ClusterState, kind: OperationKind) -> Iterator[tuple[Operation, str]]:
@@ -232,15 +232,15 @@ def _scheduled_restart(state: ClusterState, member: str) -> Document:
     return {}
 
 
-def _member(present: CurrentStatus, member: Member) -> Document:
-    leader = present.state.leader == member.name
-    leads_as = "leader" if present.state.primary else "standby_leader"
-    seen = present.report(member.name)
-    heard = seen if seen is not None and seen.age_s <= present.policy.ttl_s else None
+def _member(status: CurrentStatus, member: Member) -> Document:
+    leader = status.state.leader == member.name
+    leads_as = "leader" if status.state.primary else "standby_leader"
+    seen = status.report(member.name)
+    heard = seen if seen is not None and seen.age_s <= status.policy.ttl_s else None
     document: Document = {
         "name": member.name,
-        "role": leads_as if leader else present.synchronous_role(member.name) or "replica",
-        "state": member_state(heard, leader=present.state.primary == member.name),
+        "role": leads_as if leader else status.synchronous_role(member.name) or "replica",
+        "state": member_state(heard, leader=status.state.primary == member.name),
         "api_url": f"{member.api_url.rstrip('/')}/patroni",
     }
     address = parse_address(member.postgres)
@@ -252,20 +252,20 @@ def _member(present: CurrentStatus, member: Member) -> Document:
         document["pending_restart_reason"] = to_json(hidden_pending(heard.report.pending))
     if member.tags:
         document["tags"] = dict(member.tags)
-    document |= _site(member) | _scheduled_restart(present.state, member.name)
-    return document if leader else document | _lags(present, heard)
+    document |= _site(member) | _scheduled_restart(status.state, member.name)
+    return document if leader else document | _lags(status, heard)
 
 
-def _lags(present: CurrentStatus, heard: ReportSeen | None) -> Document:
+def _lags(status: CurrentStatus, heard: ReportSeen | None) -> Document:
     report = None if heard is None else heard.report
-    flushed_lsn = present.flushed_lsn(report) if report else 0
+    flushed_lsn = status.flushed_lsn(report) if report else 0
     document: Document = {}
     for prefix, lsn in (
         ("receive_", flushed_lsn if report and report.received_lsn else 0),
         ("replay_", report.replayed_lsn if report else 0),
         ("", flushed_lsn),
     ):
-        known, lag = lsn > 0, present.lag_bytes(lsn)
+        known, lag = lsn > 0, status.lag_bytes(lsn)
         document[f"{prefix}lsn"] = format_lsn(lsn) if known else UNKNOWN
         document[f"{prefix}lag"] = UNKNOWN if lag is None else lag
     return document

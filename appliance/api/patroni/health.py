@@ -33,16 +33,16 @@ def tidy(path: str) -> str:
     return "/" + re.sub("/+", "/", path).strip("/")
 
 
-def health(published: NodeSnapshot, path: str, query: Mapping[str, str], now_s: float) -> int:
+def health(snapshot: NodeSnapshot, path: str, query: Mapping[str, str], now_s: float) -> int:
     """Return the HTTP status of a health check. An unknown path gives 503, as in Patroni."""
-    present = CurrentStatus.at(published, now_s)
+    status = CurrentStatus.at(snapshot, now_s)
     name = _route(tidy(path))
-    if not _answer(present, name, query):
+    if not _answer(status, name, query):
         return UNAVAILABLE
-    if "slot" in query and query["slot"] not in ready_slots(present.state, present.report(present.me)):
+    if "slot" in query and query["slot"] not in ready_slots(status.state, status.report(status.me)):
         return UNAVAILABLE
     ignores_tags = name in {"primary", "leader", "standby-leader", "liveness", "readiness"}
-    return OK if ignores_tags or _tags_match(present, query) else UNAVAILABLE
+    return OK if ignores_tags or _tags_match(status, query) else UNAVAILABLE
 
 
 def _route(path: str) -> str:
@@ -63,91 +63,91 @@ def _route(path: str) -> str:
     return "health" if "health" in path else _EXACT.get(name, "")
 
 
-def _answer(present: CurrentStatus, name: str, query: Mapping[str, str]) -> bool:
+def _answer(status: CurrentStatus, name: str, query: Mapping[str, str]) -> bool:
     match name:
         case "primary":
-            return present.writable
+            return status.writable
         case "leader" | "standby-leader":
-            return _standby_leader(present) or (name == "leader" and present.writable)
+            return _standby_leader(status) or (name == "leader" and status.writable)
         case "replica":
-            return _replica(present, query)
+            return _replica(status, query)
         case "read-only":
-            return present.writable or _standby_leader(present) or _replica(present, query)
+            return status.writable or _standby_leader(status) or _replica(status, query)
         case "sync" | "quorum" | "async":
-            return _replica(present, query) and _has_sync_role(present, name)
+            return _replica(status, query) and _has_sync_role(status, name)
         case "read-only-sync" | "read-only-quorum":
-            plays = _has_sync_role(present, name.removeprefix("read-only-"))
-            return present.writable or (_replica(present, query) and plays)
+            plays = _has_sync_role(status, name.removeprefix("read-only-"))
+            return status.writable or (_replica(status, query) and plays)
         case "health":
-            return present.running
+            return status.running
         case "liveness":
-            return _alive(present)
+            return _alive(status)
         case "readiness":
-            return present.writable or _standby_leader(present) or _ready(present, query)
+            return status.writable or _standby_leader(status) or _ready(status, query)
         case _:
             return False
 
 
-def _standby_leader(present: CurrentStatus) -> bool:
+def _standby_leader(status: CurrentStatus) -> bool:
     """Without a quorum it keeps streaming, but another member may have been named."""
-    return present.state.standby_leader == present.me and present.standby and present.in_contact(present.policy.ttl_s)
+    return status.state.standby_leader == status.me and status.standby and status.in_contact(status.policy.ttl_s)
 
 
-def _replica(present: CurrentStatus, query: Mapping[str, str]) -> bool:
-    member = present.member
-    if _standby_leader(present) or (present.instance is not None and not present.instance.admits):
+def _replica(status: CurrentStatus, query: Mapping[str, str]) -> bool:
+    member = status.member
+    if _standby_leader(status) or (status.instance is not None and not status.instance.admits):
         return False
-    if not present.standby or member.tags.get("noloadbalance") is True or member.maintenance is not None:
+    if not status.standby or member.tags.get("noloadbalance") is True or member.maintenance is not None:
         return False
     wanted = query.get("replication_state")
-    if wanted is not None and wanted != replication_state(present):
+    if wanted is not None and wanted != replication_state(status):
         return False
-    if "staleness" in query and not _is_fresh(present, query["staleness"]):
+    if "staleness" in query and not _is_fresh(status, query["staleness"]):
         return False
     limit = _lag_limit(query)
-    return limit is None or _lag_bytes(present, "apply") <= limit
+    return limit is None or _lag_bytes(status, "apply") <= limit
 
 
-def _is_fresh(present: CurrentStatus, limit: str) -> bool:
+def _is_fresh(status: CurrentStatus, limit: str) -> bool:
     try:
-        return present.staleness_s(present.me) <= duration_s("staleness", limit)
+        return status.staleness_s(status.me) <= duration_s("staleness", limit)
     except ConfigError:
         return False
 
 
-def replication_state(present: CurrentStatus) -> str | None:
+def replication_state(status: CurrentStatus) -> str | None:
     """Return how a standby receives WAL, or None where Patroni omits the field."""
-    instance = present.instance
-    if not present.standby or instance is None:
+    instance = status.instance
+    if not status.standby or instance is None:
         return None
     return "streaming" if instance.streaming else "in archive recovery" if instance.restoring else None
 
 
-def _has_sync_role(present: CurrentStatus, part: str) -> bool:
+def _has_sync_role(status: CurrentStatus, part: str) -> bool:
     """Return whether this standby has the given synchronous role. False without recent quorum contact."""
-    if not present.in_contact(present.policy.ttl_s):
+    if not status.in_contact(status.policy.ttl_s):
         return False
-    role = present.synchronous_role(present.me)
+    role = status.synchronous_role(status.me)
     return role == {"sync": "sync_standby", "quorum": "quorum_standby", "async": None}[part]
 
 
-def _alive(present: CurrentStatus) -> bool:
+def _alive(status: CurrentStatus) -> bool:
     """Return whether the control loop ran within one `ttl` on a primary, or within two on other nodes."""
-    instance = present.instance
+    instance = status.instance
     primary = instance is not None and not instance.in_recovery
-    return present.age_s < present.policy.ttl_s * (1 if primary else 2)
+    return status.age_s < status.policy.ttl_s * (1 if primary else 2)
 
 
-def _ready(present: CurrentStatus, query: Mapping[str, str]) -> bool:
-    if replication_state(present) != "streaming" or not present.in_contact(present.policy.ttl_s):
+def _ready(status: CurrentStatus, query: Mapping[str, str]) -> bool:
+    if replication_state(status) != "streaming" or not status.in_contact(status.policy.ttl_s):
         return False
     limit = _lag_limit(query)
     if limit is None:
-        lag = present.lag(present.me)
+        lag = status.lag(status.me)
         if lag is not None and lag.replay_s is not None and lag.replay_s <= KEEPS_UP_S:
             return True
-        limit = present.policy.maximum_lag_on_failover_bytes
-    return _lag_bytes(present, query.get("mode", "apply")) <= limit
+        limit = status.policy.maximum_lag_on_failover_bytes
+    return _lag_bytes(status, query.get("mode", "apply")) <= limit
 
 
 def _lag_limit(query: Mapping[str, str]) -> int | None:
@@ -158,19 +158,19 @@ def _lag_limit(query: Mapping[str, str]) -> int | None:
         return None
 
 
-def _lag_bytes(present: CurrentStatus, mode: str) -> int:
-    instance = present.instance
+def _lag_bytes(status: CurrentStatus, mode: str) -> int:
+    instance = status.instance
     if instance is None:
         return 0
-    ahead = max(present.primary_lsn, instance.received_lsn)
+    ahead = max(status.primary_lsn, instance.received_lsn)
     return ahead - (instance.received_lsn if mode == "write" else instance.replayed_lsn)
 
 
-def _tags_match(present: CurrentStatus, query: Mapping[str, str]) -> bool:
+def _tags_match(status: CurrentStatus, query: Mapping[str, str]) -> bool:
     wanted = {k.removeprefix(_TAG_PREFIX): v for k, v in query.items() if k.startswith(_TAG_PREFIX)}
-    return all(_tag_text(present, name) == value for name, value in wanted.items())
+    return all(_tag_text(status, name) == value for name, value in wanted.items())
 
 
-def _tag_text(present: CurrentStatus, name: str) -> str | None:
-    value = present.member.tags.get(name)
+def _tag_text(status: CurrentStatus, name: str) -> str | None:
+    value = status.member.tags.get(name)
     return value if value is None or isinstance(value, str) else str(value).lower()

@@ -81,12 +81,12 @@ class Caller:
     def retries(self) -> bool:
         return self.dispatcher.knows(self.key)
 
-    async def ask(self, wish: Request) -> tuple[str, OperatorAnswer]:
+    async def ask(self, request: Request) -> tuple[str, OperatorAnswer]:
         """Submit a request. Return the operation ID and the Raft leader's response."""
         identity, name, reason = self.requester, self.key or new_id(), f"Patroni's {self.route}"
-        digest = digest_of(self.given or wish, reason)
+        digest = digest_of(self.given or request, reason)
         reply = await self.dispatcher.ask(
-            OperatorRequest(name, identity.name, wish, reason, False, identity.right, digest)
+            OperatorRequest(name, identity.name, request, reason, False, identity.right, digest)
         )
         if reply.code == MISMATCH:
             raise _Refused(422, f"{reply.message}; {reply.hint}")
@@ -118,8 +118,8 @@ async def _move(caller: Caller, leader: str, candidate: str, due_unix_s: float |
     if leader and leader == candidate:
         raise _Refused(400, "Switchover target and source are the same")
     kind, verb = ("switchover", "switched") if leader else ("failover", "failed")
-    wish: Request = Switchover(candidate, leader, due_unix_s, zone=zone) if leader else Failover(candidate)
-    operation, reply = await caller.ask(wish)
+    request: Request = Switchover(candidate, leader, due_unix_s, zone=zone) if leader else Failover(candidate)
+    operation, reply = await caller.ask(request)
     if reply.outcome != "accepted":
         raise _not_accepted(kind, reply)
     if due_unix_s is not None:
@@ -130,7 +130,7 @@ async def _move(caller: Caller, leader: str, candidate: str, due_unix_s: float |
     if ended.phase is not Phase.DONE:
         return Text(503, f"{kind.capitalize()} failed: {ended.message}")
     primary = (
-        (reply.code == REPEATED and ended.target) or caller.dispatcher.gateway.published().state.leader or ended.target
+        (reply.code == REPEATED and ended.target) or caller.dispatcher.gateway.snapshot().state.leader or ended.target
     )
     if candidate and primary != candidate:
         return Text(200, f'{verb.capitalize()} over to "{primary}" instead of "{candidate}"')
@@ -143,15 +143,15 @@ async def _restart(caller: Caller, body: Body) -> Text:
         raise _Refused(400, f"Unknown filter for the scheduled restart: {unknown[0]}")
     if body.get("schedule") == "":  # a script with an unset variable would restart at once
         raise _Refused(422, _BAD_TIME)
-    published = caller.dispatcher.gateway.published()
+    snapshot = caller.dispatcher.gateway.snapshot()
     due_unix_s = _moment(caller, body.get("schedule"))
     schedules = due_unix_s is not None and not caller.retries
-    if schedules and published.state.pause is not None:
+    if schedules and snapshot.state.pause is not None:
         raise _Refused(500, "Can't schedule restart in the paused state")
-    if schedules and _scheduled(published.state.operations, OperationKind.RESTART, published.node):
+    if schedules and _scheduled(snapshot.state.operations, OperationKind.RESTART, snapshot.node):
         raise _Refused(409, "Another restart is already scheduled")
     whose = RestartWish(
-        members=(published.node,),
+        members=(snapshot.node,),
         role=_role(body.get("role")),
         pending="restart_pending" in body,
         below_version=_version(body.get("postgres_version")),
@@ -170,7 +170,7 @@ async def _restart(caller: Caller, body: Body) -> Text:
 async def _reload(caller: Caller, _body: Body) -> Text:
     """Wait for the result, unlike Patroni. This node refuses some files that Patroni accepts, and must say so."""
     reload: Callable[..., Request] = (await asyncio.to_thread(spec_of, "reload")).request_type
-    operation, reply = await caller.ask(reload(RestartWish(members=(caller.dispatcher.gateway.published().node,))))
+    operation, reply = await caller.ask(reload(RestartWish(members=(caller.dispatcher.gateway.snapshot().node,))))
     if reply.outcome != "accepted":
         return Text(503, reply.message)
     ended = await caller.dispatcher.follow_progress(operation, RESULT_LIMIT_S)
@@ -182,12 +182,12 @@ async def _reload(caller: Caller, _body: Body) -> Text:
 
 
 async def _reinitialize(caller: Caller, body: Body) -> Text:
-    published = caller.dispatcher.gateway.published()
-    source = published.state.leader if _is_on(body, "from_leader") or _is_on(body, "from-leader") else None
-    if _is_on(body, "force") and published.state.primary not in {None, published.node} and not caller.retries:
+    snapshot = caller.dispatcher.gateway.snapshot()
+    source = snapshot.state.leader if _is_on(body, "from_leader") or _is_on(body, "from-leader") else None
+    if _is_on(body, "force") and snapshot.state.primary not in {None, snapshot.node} and not caller.retries:
         await _cancel_own_operations(replace(caller, key=""))
-    caller = replace(caller, given={published.node: body})
-    _, reply = await caller.ask(Reinit(published.node, source or ""))
+    caller = replace(caller, given={snapshot.node: body})
+    _, reply = await caller.ask(Reinit(snapshot.node, source or ""))
     return Text(200, "reinitialize started") if reply.outcome == "accepted" else Text(503, reply.message)
 
 
@@ -196,9 +196,9 @@ async def _cancel_own_operations(caller: Caller) -> None:
 
     A reinitialization is left alone: cancelling it would not stop its base backup, so a new one would still be refused.
     """
-    published = caller.dispatcher.gateway.published()
-    for operation in published.state.under_way:
-        if operation.kind in _GIVE_WAY and {step.member for step in operation.steps} == {published.node}:
+    snapshot = caller.dispatcher.gateway.snapshot()
+    for operation in snapshot.state.under_way:
+        if operation.kind in _GIVE_WAY and {step.member for step in operation.steps} == {snapshot.node}:
             await caller.ask(Cancel(operation.id))
 
 
@@ -218,12 +218,12 @@ async def _configure(caller: Caller, body: Body, *, whole: bool) -> Text:
         _expect_taken((await caller.ask(Configure(settings, whole=whole)))[1])
         await dispatcher.caught_up()
         caller = replace(caller, key=caller.key and f"{caller.key}/pause")
-    wanted, paused = bool(body.get("pause")), dispatcher.gateway.published().state.pause is not None
+    wanted, paused = bool(body.get("pause")), dispatcher.gateway.snapshot().state.pause is not None
     # Writing back an unchanged document must not remove the expiry time of a pause.
     if (wanted != paused) if whole else ("pause" in body):
         _expect_taken((await caller.ask(Pause() if wanted else Resume()))[1])
         await dispatcher.caught_up()
-    document = config_document(dispatcher.gateway.published().state, secrets=sees_secrets(caller.requester))
+    document = config_document(dispatcher.gateway.snapshot().state, secrets=sees_secrets(caller.requester))
     return Text(200, json.dumps(document), json=True)
 
 
@@ -240,12 +240,12 @@ async def _delete_switchover(caller: Caller, _body: Body) -> Text:
 
 
 async def _delete_restart(caller: Caller, _body: Body) -> Text:
-    node = caller.dispatcher.gateway.published().node
+    node = caller.dispatcher.gateway.snapshot().node
     return await _delete(caller, OperationKind.RESTART, node, "scheduled restart deleted", "no restarts are scheduled")
 
 
 async def _delete(caller: Caller, kind: OperationKind, node: str, done: str, nothing: str) -> Text:
-    found = _scheduled(caller.dispatcher.gateway.published().state.operations, kind, node)
+    found = _scheduled(caller.dispatcher.gateway.snapshot().state.operations, kind, node)
     names, caller = [""] if caller.retries else [each.id for each in found], replace(caller, given={"node": node})
     if not names:
         return Text(404, nothing)

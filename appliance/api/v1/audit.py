@@ -31,8 +31,8 @@ async def audit(
     """List the changes and denials that the members have recorded."""
     if not is_admin:
         raise ProblemError(problem(403, "access.right", f"the audit log needs the scope {Right.ADMIN}"))
-    published = dispatcher.gateway.published()
-    members = sorted({published.node, *published.state.members})
+    snapshot = dispatcher.gateway.snapshot()
+    members = sorted({snapshot.node, *snapshot.state.members})
     answers = await asyncio.gather(*(_ask(dispatcher, member, AskAudit(after, limit, kind)) for member in members))
     records = sorted((record for each in answers for record in each.records), key=lambda record: record.at)
     return answer(Audit(tuple(records[-limit:]), tuple(name for each in answers for name in each.silent)))

@@ -64,74 +64,77 @@ router = Router(prefix="/api/v1", dependencies=[TOKEN])
 
 
 @router.post("/bootstrap", status_code=202, response_model=None, responses=_BOOTSTRAPPED)
-async def bootstrap(asked: Submitted, body: BootstrapBody = BootstrapBody()) -> JSONResponse:
+async def bootstrap(submission: Submitted, body: BootstrapBody = BootstrapBody()) -> JSONResponse:
     """Initialize the cluster. Call this once, on any node."""
-    dispatcher, wish = asked.dispatcher, requests.Bootstrap(standby_of=body.standby_of)
+    dispatcher, request = submission.dispatcher, requests.Bootstrap(standby_of=body.standby_of)
     if (source := body.from_backup) is not None:
-        wish = replace(wish, stanza=source.stanza, target=source.target.value(), allow_damage=source.allow_damage)
-        wish = replace(wish, with_config=source.with_config, keep_passwords=source.keep_passwords)
+        request = replace(request, stanza=source.stanza, target=source.target.value(), allow_damage=source.allow_damage)
+        request = replace(request, with_config=source.with_config, keep_passwords=source.keep_passwords)
         if source.repo_target_time is not None:
-            wish = replace(wish, repository_time_s=int(source.repo_target_time.timestamp()))
-    reply = await accepted(dispatcher, asked.for_(wish, body.reason))
-    if asked.dry_run:
+            request = replace(request, repository_time_s=int(source.repo_target_time.timestamp()))
+    reply = await accepted(dispatcher, submission.for_(request, body.reason))
+    if submission.dry_run:
         return answer(DryRun(reply.message, reply.checks))
-    done = await dispatcher.initialised(asked.id, asked.wait_s)
-    failed = dispatcher.gateway.published().state.failed_bootstrap
-    if failed is not None and failed.operation == asked.id:
+    done = await dispatcher.initialised(submission.id, submission.wait_s)
+    failed = dispatcher.gateway.snapshot().state.failed_bootstrap
+    if failed is not None and failed.operation == submission.id:
         detail = f"the bootstrap failed on {failed.node}: {failed.reason}"
         raise ProblemError(problem(409, "bootstrap.failed", detail, hint="no data was kept; fix the cause and retry"))
     headers = {"location": "/api/v1/cluster"}
     notes = (check.detail for check in reply.checks if check.code in _BOOTSTRAP_NOTES)
     message = "; ".join(notes) or reply.message
-    return answer(Bootstrapping(asked.id, done, message), 200 if done else 202, headers)
+    return answer(Bootstrapping(submission.id, done, message), 200 if done else 202, headers)
 
 
 @router.post("/members", status_code=201, response_model=None, responses=_INVITED)
-async def invite(asked: Submitted, body: InviteBody) -> JSONResponse:
+async def invite(submission: Submitted, body: InviteBody) -> JSONResponse:
     """Create a join token that lets one node join the cluster."""
     valid_for_s = parse_duration_s("valid_for", body.valid_for)
-    if (scope := asked.requester.right) is not Right.ADMIN:
+    if (scope := submission.requester.right) is not Right.ADMIN:
         detail = f"permission denied: the token has scope {scope}, but this request needs scope {Right.ADMIN}"
         raise ProblemError(problem(403, "access.right", detail))
-    if asked.dry_run:
+    if submission.dry_run:
         return answer(DryRun(f"a join token for {body.name} would be created", ()))
     expires_at = datetime.now(UTC) + timedelta(seconds=valid_for_s)
     reply = await accepted(
-        asked.dispatcher, InviteRequest(asked.id, asked.requester.name, body.name, body.role, valid_for_s)
+        submission.dispatcher,
+        InviteRequest(submission.id, submission.requester.name, body.name, body.role, valid_for_s),
     )
     return answer(Invited(body.name, body.role, reply.message, expires_at.isoformat(timespec="seconds")), 201)
 
 
 @router.patch("/config", response_model=None, responses=_CONFIGURED)
 async def configure(
-    asked: Submitted, patch: dict[str, Any], if_match: _IfMatch = "", reason: _Reason = ""
+    submission: Submitted, patch: dict[str, Any], if_match: _IfMatch = "", reason: _Reason = ""
 ) -> JSONResponse:
     """Change the cluster configuration with a JSON merge patch (RFC 7386). `null` resets a setting."""
-    return await _configure(asked, requests.Configure(unwrapped(patch), _expected(if_match)), reason)
+    return await _configure(submission, requests.Configure(unwrapped(patch), _expected(if_match)), reason)
 
 
 @router.put("/config", response_model=None, responses=_CONFIGURED)
 async def replace_config(
-    asked: Submitted, document: dict[str, Any], if_match: _IfMatch = "", reason: _Reason = ""
+    submission: Submitted, document: dict[str, Any], if_match: _IfMatch = "", reason: _Reason = ""
 ) -> JSONResponse:
     """Replace the cluster configuration. Omitted settings return to their defaults."""
-    return await _configure(asked, requests.Configure(unwrapped(document), _expected(if_match), whole=True), reason)
+    return await _configure(
+        submission, requests.Configure(unwrapped(document), _expected(if_match), whole=True), reason
+    )
 
 
-async def _configure(asked: Submission, wish: requests.Configure, reason: str) -> JSONResponse:
-    held = asked.dispatcher.gateway.published().state.config.version
+async def _configure(submission: Submission, request: requests.Configure, reason: str) -> JSONResponse:
+    held = submission.dispatcher.gateway.snapshot().state.config.version
     try:
-        reply = await accepted(asked.dispatcher, asked.for_(wish, reason))
+        reply = await accepted(submission.dispatcher, submission.for_(request, reason))
     except ProblemError as error:
         if error.problem.code != "config.version":
             raise
         detail, hint = error.problem.detail, "review the current configuration, then retry"
         raise ProblemError(problem(412, "config.version", detail, hint=hint)) from None
-    if asked.dry_run:
+    if submission.dry_run:
         return answer(DryRun(reply.message, reply.checks))
-    based_on = held if wish.version is None else wish.version
-    seen = reply.code == REPEATED or await asked.dispatcher.configured(based_on, SEEN_LIMIT_S)
-    return config_answer(asked.dispatcher, 200 if seen else 202, secrets=sees_secrets(asked.requester))
+    based_on = held if request.version is None else request.version
+    seen = reply.code == REPEATED or await submission.dispatcher.configured(based_on, SEEN_LIMIT_S)
+    return config_answer(submission.dispatcher, 200 if seen else 202, secrets=sees_secrets(submission.requester))
 
 
 def _expected(if_match: str) -> int | None:
@@ -147,17 +150,17 @@ def _expected(if_match: str) -> int | None:
 
 
 @router.post("/raft/leader", response_model=None, responses=_TRANSFERRED)
-async def transfer_leader(asked: Submitted, body: TransferBody = TransferBody()) -> JSONResponse:
+async def transfer_leader(submission: Submitted, body: TransferBody = TransferBody()) -> JSONResponse:
     """Transfer Raft leadership to another voter. The primary does not change."""
-    reply = await accepted(asked.dispatcher, asked.for_(requests.TransferRaft(body.to)))
-    return answer(DryRun(reply.message, reply.checks) if asked.dry_run else Transferred(reply.message))
+    reply = await accepted(submission.dispatcher, submission.for_(requests.TransferRaft(body.to)))
+    return answer(DryRun(reply.message, reply.checks) if submission.dry_run else Transferred(reply.message))
 
 
 @router.post("/removals", response_model=None, responses=_REMOVED)
-async def removal(asked: Submitted, body: RemovalBody) -> JSONResponse:
+async def removal(submission: Submitted, body: RemovalBody) -> JSONResponse:
     """Remove a member permanently. The Raft leader then removes it from the Raft cluster."""
     wish = requests.Remove(body.member, body.force)
-    reply = await accepted(asked.dispatcher, asked.for_(wish, body.reason))
-    if asked.dry_run:
+    reply = await accepted(submission.dispatcher, submission.for_(wish, body.reason))
+    if submission.dry_run:
         return answer(DryRun(reply.message, reply.checks))
     return answer(Removed(body.member, f"{body.member} was removed from the cluster"))

@@ -89,9 +89,9 @@ class Submission:
             self, given=[e.model_dump(mode="json", exclude_defaults=True) if isinstance(e, Body) else e for e in given]
         )
 
-    def for_(self, wish: requests.Request, reason: str = "") -> OperatorRequest:
-        identity, digest = self.requester, digest_of(self.given or wish, reason)
-        return OperatorRequest(self.id, identity.name, wish, reason, self.dry_run, identity.right, digest)
+    def for_(self, request: requests.Request, reason: str = "") -> OperatorRequest:
+        identity, digest = self.requester, digest_of(self.given or request, reason)
+        return OperatorRequest(self.id, identity.name, request, reason, self.dry_run, identity.right, digest)
 
 
 def _submission(
@@ -116,7 +116,7 @@ SeesSecrets = Annotated[bool, Depends(_sees_secrets)]
 
 
 def config_answer(dispatcher: Dispatcher, status: int = 200, *, secrets: bool) -> JSONResponse:
-    held = dispatcher.gateway.published().state.config
+    held = dispatcher.gateway.snapshot().state.config
     return answer(config_view(held, secrets=secrets), status, {"etag": f'"{held.version}"'})
 
 

@@ -71,7 +71,7 @@ async def overrides(
 @router.get("/members/{name}/checks", response_model=HostView, responses=_ERRORS | {503: {"model": Problem}})
 async def member_checks(dispatcher: AtDesk, name: str) -> JSONResponse:
     """Get the result of `/checks` on another member, for a client that has no credential there."""
-    if name not in dispatcher.gateway.published().state.members:
+    if name not in dispatcher.gateway.snapshot().state.members:
         raise ProblemError(problem(404, "member.unknown", f"{name!r} is not a member"))
     answers, _ = await _ask_each(dispatcher, [name], AskChecks(), HostChecks, _CHECKS_LIMIT_S)
     if not answers:
@@ -80,7 +80,7 @@ async def member_checks(dispatcher: AtDesk, name: str) -> JSONResponse:
 
 
 def _data_members(dispatcher: Dispatcher) -> list[str]:
-    members = dispatcher.gateway.published().state.members
+    members = dispatcher.gateway.snapshot().state.members
     return sorted(name for name, member in members.items() if member.role is not NodeRole.WITNESS)
 
 

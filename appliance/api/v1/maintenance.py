@@ -19,35 +19,35 @@ router = Router(prefix="/api/v1", dependencies=[TOKEN])
 
 
 @router.put("/pause", response_model=None, responses=ORDERED)
-async def pause(asked: Submitted, body: RestBody = RestBody()) -> JSONResponse:
+async def pause(submission: Submitted, body: RestBody = RestBody()) -> JSONResponse:
     """Disable automatic failover and restarts. A new pause replaces the current one."""
-    return await submit_order(asked.as_given(body), requests.Pause(_until(body)), body.reason)
+    return await submit_order(submission.as_given(body), requests.Pause(_until(body)), body.reason)
 
 
 @router.delete("/pause", response_model=None, responses=ORDERED)
-async def resume(asked: Submitted) -> JSONResponse:
+async def resume(submission: Submitted) -> JSONResponse:
     """Resume automatic failover and restarts."""
-    return await submit_order(asked, requests.Resume(), "")
+    return await submit_order(submission, requests.Resume(), "")
 
 
 @router.put("/members/{name}/maintenance", response_model=None, responses=ORDERED)
-async def begin_maintenance(name: str, asked: Submitted, body: RestBody = RestBody()) -> JSONResponse:
+async def begin_maintenance(name: str, submission: Submitted, body: RestBody = RestBody()) -> JSONResponse:
     """Put a member into maintenance.
 
     If it is the primary, it switches over. It stops being a synchronous standby and raises no alerts.
     """
-    return await submit_order(asked.as_given(name, body), requests.Maintain(name, True, _until(body)), body.reason)
+    return await submit_order(submission.as_given(name, body), requests.Maintain(name, True, _until(body)), body.reason)
 
 
 @router.delete("/members/{name}/maintenance", response_model=None, responses=ORDERED)
-async def end_maintenance(name: str, asked: Submitted) -> JSONResponse:
-    return await submit_order(asked, requests.Maintain(name, False), "")
+async def end_maintenance(name: str, submission: Submitted) -> JSONResponse:
+    return await submit_order(submission, requests.Maintain(name, False), "")
 
 
 @router.patch("/members/{name}/tags", response_model=None, responses=ORDERED)
-async def tag(name: str, asked: Submitted, body: TagsBody) -> JSONResponse:
+async def tag(name: str, submission: Submitted, body: TagsBody) -> JSONResponse:
     """Set a member's tags. They override the tags in its node.yml."""
-    return await submit_order(asked, requests.Tag(name, body.tags), body.reason)
+    return await submit_order(submission, requests.Tag(name, body.tags), body.reason)
 
 
 def _until(body: RestBody) -> float | None:
@@ -57,10 +57,10 @@ def _until(body: RestBody) -> float | None:
     return time.time() + parse_duration_s("for", body.for_)
 
 
-async def submit_order(asked: Submission, wish: requests.Request, reason: str) -> JSONResponse:
+async def submit_order(submission: Submission, request: requests.Request, reason: str) -> JSONResponse:
     """Submit the request, and wait briefly for this node to apply it before responding."""
-    reply = await accepted(asked.dispatcher, asked.for_(wish, reason))
-    if asked.dry_run:
+    reply = await accepted(submission.dispatcher, submission.for_(request, reason))
+    if submission.dry_run:
         return answer(DryRun(reply.message, reply.checks))
-    await asked.dispatcher.caught_up()
-    return answer(asked.dispatcher.cluster())
+    await submission.dispatcher.caught_up()
+    return answer(submission.dispatcher.cluster())

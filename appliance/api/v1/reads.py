@@ -49,12 +49,12 @@ async def cluster(dispatcher: AtDesk, secrets: SeesSecrets) -> JSONResponse:
 
 @router.get("/members", response_model=Members)
 async def members(dispatcher: AtDesk, secrets: SeesSecrets) -> JSONResponse:
-    return answer(Members(members_view(dispatcher.gateway.published(), dispatcher.gateway.now_s(), secrets=secrets)))
+    return answer(Members(members_view(dispatcher.gateway.snapshot(), dispatcher.gateway.now_s(), secrets=secrets)))
 
 
 @router.get("/members/{name}", response_model=MemberView, responses={404: {"model": Problem}})
 async def member(name: str, dispatcher: AtDesk, secrets: SeesSecrets) -> JSONResponse:
-    views = members_view(dispatcher.gateway.published(), dispatcher.gateway.now_s(), secrets=secrets)
+    views = members_view(dispatcher.gateway.snapshot(), dispatcher.gateway.now_s(), secrets=secrets)
     found = next((view for view in views if view.name == name), None)
     if found is None:
         raise _unknown(name, (view.name for view in views))
@@ -75,10 +75,10 @@ async def explain(
     member: Annotated[str, Query(max_length=NAME_LIMIT, description="Explain only this member.")] = "",
 ) -> JSONResponse:
     """Explain the last failover decision and which standbys can be promoted."""
-    published = dispatcher.gateway.published()
-    if member and member not in published.state.members:
-        raise _unknown(member, published.state.members)
-    return answer(explain_view(published, dispatcher.gateway.now_s(), member))
+    snapshot = dispatcher.gateway.snapshot()
+    if member and member not in snapshot.state.members:
+        raise _unknown(member, snapshot.state.members)
+    return answer(explain_view(snapshot, dispatcher.gateway.now_s(), member))
 
 
 @router.get("/config", response_model=ConfigView)
@@ -90,7 +90,7 @@ async def config(dispatcher: AtDesk, secrets: SeesSecrets) -> JSONResponse:
 @router.get("/config/history", response_model=ConfigHistory)
 async def config_history(dispatcher: AtDesk, secrets: SeesSecrets) -> JSONResponse:
     """List recent versions of the cluster configuration, with the time, requester and reason of each."""
-    state = dispatcher.gateway.published().state
+    state = dispatcher.gateway.snapshot().state
     return answer(
         ConfigHistory(tuple(config_view(config, secrets=secrets) for config in (*state.configs, state.config)))
     )
@@ -98,7 +98,7 @@ async def config_history(dispatcher: AtDesk, secrets: SeesSecrets) -> JSONRespon
 
 @router.get("/operations", response_model=Operations)
 async def operations(dispatcher: AtDesk) -> JSONResponse:
-    return answer(Operations(dispatcher.gateway.published().state.operations))
+    return answer(Operations(dispatcher.gateway.snapshot().state.operations))
 
 
 @router.get("/operations/{operation}", response_model=Operation, responses={404: {"model": Problem}})
@@ -114,10 +114,10 @@ async def one_operation(operation: str, dispatcher: AtDesk, wait_s: WaitS) -> JS
 @router.get("/checks", response_model=HostView)
 async def checks(dispatcher: AtDesk) -> JSONResponse:
     """Check this node's host for conditions that could slow it down or delay a failover."""
-    published = dispatcher.gateway.published()
-    known = checkup(CurrentStatus.at(published, dispatcher.gateway.now_s()), dispatcher.features)
+    snapshot = dispatcher.gateway.snapshot()
+    known = checkup(CurrentStatus.at(snapshot, dispatcher.gateway.now_s()), dispatcher.features)
     return answer(
-        HostView(published.node, published.version, (*known, *await asyncio.to_thread(dispatcher.gateway.host)))
+        HostView(snapshot.node, snapshot.version, (*known, *await asyncio.to_thread(dispatcher.gateway.host)))
     )
 
 
@@ -172,7 +172,7 @@ async def stream(
 
 
 def _since(dispatcher: Dispatcher, after: int, *, secrets: bool) -> tuple[Event, ...]:
-    found = (event for event in dispatcher.gateway.published().state.events if event.number > after)
+    found = (event for event in dispatcher.gateway.snapshot().state.events if event.number > after)
     return tuple(found if secrets else map(hidden_event, found))
 
 
@@ -192,5 +192,5 @@ async def _streamed(dispatcher: Dispatcher, after: int, *, secrets: bool) -> Asy
 
 @router.get("/history", response_model=History)
 async def history(dispatcher: AtDesk) -> JSONResponse:
-    present = CurrentStatus.at(dispatcher.gateway.published(), dispatcher.gateway.now_s())
-    return answer(History(history_view(present)))
+    status = CurrentStatus.at(dispatcher.gateway.snapshot(), dispatcher.gateway.now_s())
+    return answer(History(history_view(status)))

@@ -52,7 +52,7 @@ BEGUN = responses(
 
 
 def _refused(dispatcher: Dispatcher, reply: OperatorAnswer) -> Problem:
-    running = dispatcher.gateway.published().state.running_operation()
+    running = dispatcher.gateway.snapshot().state.running_operation()
     operation = reply.id if reply.code == MISMATCH else "" if running is None else running.id
     status, code = {"access.right": 403, "request.invalid": 422, MISMATCH: 422}.get(reply.code, 409), reply.code
     return problem(status, code or "refused", reply.message, hint=reply.hint, checks=reply.checks, operation=operation)
@@ -66,31 +66,31 @@ def _unknown(reply: OperatorAnswer, request: OperatorRequest | InviteRequest) ->
     return ProblemError(what, {"location": f"/api/v1/operations/{operation}"})
 
 
-async def begin_operation(asked: Submission, wish: requests.Request, reason: str) -> JSONResponse:
-    dispatcher, request = asked.dispatcher, asked.for_(wish, reason)
+async def begin_operation(submission: Submission, wish: requests.Request, reason: str) -> JSONResponse:
+    dispatcher, request = submission.dispatcher, submission.for_(wish, reason)
     reply = await accepted(dispatcher, request)
-    if asked.dry_run:
+    if submission.dry_run:
         return answer(DryRun(reply.message, reply.checks, reply.prospect))
-    operation = await dispatcher.seen(asked.id, SEEN_LIMIT_S) or _as_asked(
-        dispatcher.gateway.published().state.epoch, request
+    operation = await dispatcher.seen(submission.id, SEEN_LIMIT_S) or _as_asked(
+        dispatcher.gateway.snapshot().state.epoch, request
     )
-    if asked.wait_s and operation.phase is not Phase.SCHEDULED:
-        operation = await dispatcher.follow(asked.id, asked.wait_s) or operation
+    if submission.wait_s and operation.phase is not Phase.SCHEDULED:
+        operation = await dispatcher.follow(submission.id, submission.wait_s) or operation
     headers = {"location": f"/api/v1/operations/{operation.id}", "retry-after": "1"}
     return answer(operation, 200 if operation.phase.ended else 202, headers)
 
 
-async def record(asked: Submission, request: requests.Request, reason: str, message: str = "") -> JSONResponse:
+async def record(submission: Submission, request: requests.Request, reason: str, message: str = "") -> JSONResponse:
     """Submit a request that has no result but its checks."""
-    reply = await accepted(asked.dispatcher, asked.for_(request, reason))
-    if not asked.dry_run:
-        await asked.dispatcher.caught_up()
+    reply = await accepted(submission.dispatcher, submission.for_(request, reason))
+    if not submission.dry_run:
+        await submission.dispatcher.caught_up()
     return answer(DryRun(reply.message or message or "the request is recorded", reply.checks))
 
 
-async def create_token(asked: Submission, request: requests.Request) -> OperatorAnswer:
+async def create_token(submission: Submission, request: requests.Request) -> OperatorAnswer:
     """Refuse a retry, because the secret that this node has just drawn is not the registered one."""
-    if (reply := await accepted(asked.dispatcher, asked.for_(request))).code == REPEATED:
+    if (reply := await accepted(submission.dispatcher, submission.for_(request))).code == REPEATED:
         detail = "this request already created a token, which is shown only once; use a new Idempotency-Key"
         raise ProblemError(problem(409, "token.told", detail))
     return reply

@@ -24,11 +24,11 @@ router = Router(prefix="/api/v1", dependencies=[TOKEN])
 @router.get("/tokens", response_model=Tokens)
 async def listed(dispatcher: AtDesk) -> JSONResponse:
     """List the API tokens, without their secrets."""
-    return answer(Tokens(tuple(map(_view, dispatcher.gateway.published().state.api_tokens))))
+    return answer(Tokens(tuple(map(_view, dispatcher.gateway.snapshot().state.api_tokens))))
 
 
 @router.post("/tokens", status_code=201, response_model=None, responses=_GIVEN)
-async def give(asked: Submitted, body: TokenBody) -> JSONResponse:
+async def give(submission: Submitted, body: TokenBody) -> JSONResponse:
     secret, now_unix_s = secrets.token_urlsafe(32), time.time()
     token = ApiToken(
         id=secrets.token_hex(4),
@@ -36,22 +36,22 @@ async def give(asked: Submitted, body: TokenBody) -> JSONResponse:
         digest=digest(secret),
         right=body.right,
         at=iso_time(now_unix_s),
-        requester=asked.requester.name,
+        requester=submission.requester.name,
         expires_unix_s=now_unix_s + parse_duration_s("valid_for", body.valid_for) if body.valid_for else None,
     )
-    reply = await create_token(asked.as_given(body), requests.GiveToken(token))
-    if asked.dry_run:
+    reply = await create_token(submission.as_given(body), requests.GiveToken(token))
+    if submission.dry_run:
         return answer(DryRun(reply.message, reply.checks))
     return answer(_view(token, told(token, secret)), 201)
 
 
 @router.delete("/tokens/{token}", response_model=None, responses=_REVOKED)
-async def revoke(token: str, asked: Submitted) -> JSONResponse:
+async def revoke(token: str, submission: Submitted) -> JSONResponse:
     """Revoke an API token by its ID or name."""
-    state = asked.dispatcher.gateway.published().state
+    state = submission.dispatcher.gateway.snapshot().state
     found = next((known.id for known in state.api_tokens if token in {known.id, known.name}), token)
-    reply = await accepted(asked.dispatcher, asked.as_given(token).for_(requests.RevokeToken(found)))
-    if asked.dry_run:
+    reply = await accepted(submission.dispatcher, submission.as_given(token).for_(requests.RevokeToken(found)))
+    if submission.dry_run:
         return answer(DryRun(reply.message, reply.checks))
     return answer(Tokens(tuple(_view(known) for known in state.api_tokens if known.id != found)))
 

@@ -212,7 +212,7 @@ def top(command: typer.Context, interval: Interval = "1s", all_contexts: AllCont
 
 @run_options("60s", wait=Wait)
 def switchover(
-    manner: RunOptions,
+    options: RunOptions,
     names: _Candidate = None,
     source: Annotated[
         str | None,
@@ -254,12 +254,12 @@ def switchover(
     target = to or (f"the best candidate in zone {zone}" if zone else "the best candidate")
     when = f"At {body['at']}, stop" if body["at"] else "Stop"
     question = f"{when} writes and make {target} the primary?"
-    return carry_out(ChangeRequest("switchover", "/api/v1/switchovers", body | newer, question), manner)
+    return carry_out(ChangeRequest("switchover", "/api/v1/switchovers", body | newer, question), options)
 
 
 @run_options("10min", wait=Wait)
 def restart(
-    manner: RunOptions,
+    options: RunOptions,
     members: Annotated[list[str] | None, typer.Argument(metavar="MEMBER", help="Restart these members.")] = None,
     more_members: Annotated[
         list[str] | None, typer.Option("--member", metavar="MEMBER", help="Restart this member. Can be repeated.")
@@ -303,12 +303,12 @@ def restart(
     names = [*without_cluster([named("MEMBER", name) for name in members or ()])]
     names += [named("--member", name) for name in more_members or ()]
     chosen = Selection(names, all_members or bool(members and not names), role, pending, below_version, any_one)
-    return restart(chosen, rolling, reason, moment("--at", at), manner, **max_stop_field(max_stop))
+    return restart(chosen, rolling, reason, moment("--at", at), options, **max_stop_field(max_stop))
 
 
 @run_options("24h", wait=Wait)
 def reinit(
-    manner: RunOptions,
+    options: RunOptions,
     members: Annotated[list[str], typer.Argument(metavar="MEMBER", help="Reinitialize this standby.")],
     source: Annotated[
         str | None,
@@ -346,12 +346,12 @@ def reinit(
         raise CommandError(Code.USAGE, "--from-leader cannot be combined with --from")
     if from_leader:
         source = leader_of(connect().cluster())  # without one, the Raft leader refuses the request
-    return reinit(names[0], named("--from", source), reason, manner, delta=delta, in_place=in_place)
+    return reinit(names[0], named("--from", source), reason, options, delta=delta, in_place=in_place)
 
 
 @run_options("60s", wait=Wait)
 def failover(
-    manner: RunOptions,
+    options: RunOptions,
     names: _Candidate = None,
     to: Annotated[str | None, typer.Option(metavar="MEMBER", help="Promote this member.")] = None,
     allow_data_loss: Annotated[
@@ -404,17 +404,17 @@ def failover(
         raise CommandError(Code.USAGE, "missing option '--to'; name the member to promote, see `appliance explain`")
     if allow_data_loss:
         return failover_with_loss(
-            named("--to", to), reason, Stated(cluster, stopped), manner, skip_archive=skip_archive
+            named("--to", to), reason, Stated(cluster, stopped), options, skip_archive=skip_archive
         )
     if skip_archive:
         raise CommandError(Code.USAGE, "--skip-archive requires --allow-data-loss")
     if cluster or stopped:
         raise CommandError(Code.USAGE, f"{'--cluster' if cluster else '--stopped'} requires --allow-data-loss")
-    return failover(named("--to", to), reason, manner)
+    return failover(named("--to", to), reason, options)
 
 
 @run_options()
-def pause(manner: RunOptions, _cluster: Cluster = "", for_: For = "", reason: Reason = "") -> None:
+def pause(options: RunOptions, _cluster: Cluster = "", for_: For = "", reason: Reason = "") -> None:
     """Disable automatic failover and restarts.
 
     PostgreSQL keeps running, even without its node process, and operations that you request are still carried out. A
@@ -422,20 +422,20 @@ def pause(manner: RunOptions, _cluster: Cluster = "", for_: For = "", reason: Re
     """
     from appliance.cli.handlers.maintenance import pause
 
-    pause(for_, reason, manner)
+    pause(for_, reason, options)
 
 
 @run_options()
-def resume(manner: RunOptions, _cluster: Cluster = "") -> None:
+def resume(options: RunOptions, _cluster: Cluster = "") -> None:
     """Re-enable automatic failover and restarts after a pause."""
     from appliance.cli.handlers.maintenance import resume
 
-    resume(manner)
+    resume(options)
 
 
 @run_options("60s", wait=WaitForMember)
 def maintenance(
-    manner: RunOptions,
+    options: RunOptions,
     what: Annotated[str, typer.Argument(metavar="on|off", help="Start (on) or end (off) maintenance.")],
     member: Annotated[str, typer.Argument(metavar="MEMBER", help="Apply the change to this member.")],
     for_: For = "",
@@ -452,9 +452,9 @@ def maintenance(
     if what not in {"on", "off"}:
         raise CommandError(Code.USAGE, f"{what!r} is neither on nor off")
     if what == "off":
-        end_maintenance(named("MEMBER", member), manner)
+        end_maintenance(named("MEMBER", member), options)
     else:
-        begin_maintenance(named("MEMBER", member), for_, reason, manner)
+        begin_maintenance(named("MEMBER", member), for_, reason, options)
 
 
 def explain(

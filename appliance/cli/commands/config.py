@@ -53,7 +53,7 @@ def get(
 @app.command("set")
 @run_options()
 def change(
-    manner: RunOptions,
+    options: RunOptions,
     settings: Annotated[
         list[str],
         typer.Argument(
@@ -69,25 +69,25 @@ def change(
     """
     from appliance.cli.handlers import config
 
-    config.change(settings, reason, manner)
+    config.change(settings, reason, options)
 
 
 @app.command()
 @run_options()
-def edit(manner: RunOptions, reason: Reason = "") -> None:
+def edit(options: RunOptions, reason: Reason = "") -> None:
     """Edit the cluster configuration in a text editor.
 
     Uses $VISUAL, $EDITOR or vi, in that order. Requires a terminal.
     """
     from appliance.cli.handlers import config
 
-    config.edit(reason, manner)
+    config.edit(reason, options)
 
 
 @app.command()
 @run_options()
 def apply(
-    manner: RunOptions,
+    options: RunOptions,
     file: _File,
     replace: Annotated[
         bool,
@@ -104,7 +104,7 @@ def apply(
     """
     from appliance.cli.handlers import config
 
-    config.apply(file, replace, reason, manner)
+    config.apply(file, replace, reason, options)
 
 
 @app.command()
@@ -149,7 +149,7 @@ def history(output: Output = Format.TABLE) -> None:
 @app.command()
 @run_options()
 def rollback(
-    manner: RunOptions,
+    options: RunOptions,
     version: Annotated[int, typer.Argument(help="Restore this version, as listed by `appliance config history`.")],
     reason: Reason = "",
 ) -> None:
@@ -159,7 +159,7 @@ def rollback(
     """
     from appliance.cli.handlers import config
 
-    config.rollback(version, reason, manner)
+    config.rollback(version, reason, options)
 
 
 @app.command()

@@ -45,7 +45,7 @@ def add(
 @app.command()
 @run_options()
 def tag(
-    manner: RunOptions,
+    options: RunOptions,
     member: Annotated[str, typer.Argument(metavar="MEMBER", help="Set the tags on this member.")],
     tags: Annotated[
         list[str],
@@ -62,13 +62,13 @@ def tag(
     """
     from appliance.cli.handlers.maintenance import tag
 
-    tag(named("MEMBER", member), tags, reason, manner)
+    tag(named("MEMBER", member), tags, reason, options)
 
 
 @app.command()
 @run_options("60s", wait=WaitForMember)
 def remove(
-    manner: RunOptions,
+    options: RunOptions,
     member: Annotated[str, typer.Argument(metavar="MEMBER", help="Remove this member.")],
     force: Annotated[
         bool,
@@ -85,4 +85,4 @@ def remove(
     """
     from appliance.cli.handlers import members
 
-    members.remove(named("MEMBER", member), force, reason, manner)
+    members.remove(named("MEMBER", member), force, reason, options)

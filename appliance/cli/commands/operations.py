@@ -60,7 +60,7 @@ def wait(
 @app.command()
 @run_options()
 def cancel(
-    manner: RunOptions,
+    options: RunOptions,
     operation: Annotated[
         str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance operations list`.")
     ],
@@ -71,7 +71,7 @@ def cancel(
     """
     from appliance.cli.handlers import history, restart
 
-    restart.cancel(history.operation_id(operation), manner)
+    restart.cancel(history.operation_id(operation), options)
 
 
 @schedule.command("list")
@@ -85,7 +85,7 @@ def list_scheduled(output: Output = Format.TABLE) -> None:
 @schedule.command("cancel")
 @run_options()
 def cancel_scheduled(
-    manner: RunOptions,
+    options: RunOptions,
     operation: Annotated[
         str, typer.Argument(metavar="ID", help="Operation ID, as listed by `appliance schedule list`.")
     ],
@@ -93,4 +93,4 @@ def cancel_scheduled(
     """Cancel a scheduled operation."""
     from appliance.cli.handlers import history, restart
 
-    restart.cancel(history.operation_id(operation), manner)
+    restart.cancel(history.operation_id(operation), options)

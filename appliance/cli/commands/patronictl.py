@@ -124,12 +124,12 @@ def edit_config(
     """
     from appliance.cli.handlers import config
 
-    manner = RunOptions(yes, False, True, 0.0, output, quiet)
+    options = RunOptions(yes, False, True, 0.0, output, quiet)
     given = [*(settings or ()), *(f"postgresql.parameters.{pair}" for pair in parameters or ())]
     if given or apply or replace:
-        config.combine(replace, apply, given, manner)
+        config.combine(replace, apply, given, options)
     else:
-        config.edit("", manner)
+        config.edit("", options)
 
 
 def flush(

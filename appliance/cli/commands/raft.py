@@ -24,7 +24,7 @@ def status(output: Output = Format.TABLE) -> None:
 @app.command()
 @run_options()
 def transfer_leader(
-    manner: RunOptions,
+    options: RunOptions,
     names: Annotated[
         list[str] | None, typer.Argument(metavar="MEMBER", help="Make this member the Raft leader, like --to.")
     ] = None,
@@ -46,7 +46,7 @@ def transfer_leader(
     from appliance.cli.handlers import raft
     from appliance.cli.handlers.restart import candidate
 
-    raft.transfer_leader(named("--to", candidate(names or (), to)), manner)
+    raft.transfer_leader(named("--to", candidate(names or (), to)), options)
 
 
 @app.command()

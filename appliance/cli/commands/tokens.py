@@ -53,7 +53,7 @@ def create(
 @app.command()
 @run_options()
 def revoke(
-    manner: RunOptions,
+    options: RunOptions,
     token: Annotated[
         str, typer.Argument(metavar="NAME|ID", help="Name or ID of the token, as listed by `appliance tokens list`.")
     ],
@@ -61,4 +61,4 @@ def revoke(
     """Revoke an API token."""
     from appliance.cli.handlers import tokens
 
-    tokens.revoke(token, manner)
+    tokens.revoke(token, options)

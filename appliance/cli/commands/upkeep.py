@@ -27,7 +27,7 @@ def check(output: Output = Format.TABLE) -> int:
 @passwords.command()
 @run_options("30s")
 def rotate(
-    manner: RunOptions,
+    options: RunOptions,
     names: Annotated[
         list[str] | None, typer.Argument(metavar="ROLE", help="Change only these roles' passwords, like --user.")
     ] = None,
@@ -61,7 +61,7 @@ def rotate(
     """
     from appliance.cli.handlers.passwords import rotate
 
-    rotate(application, [*(names or ()), *(user or ())], manner)
+    rotate(application, [*(names or ()), *(user or ())], options)
 
 
 def audit(

@@ -65,7 +65,7 @@ class Supervisor:
     def pause(self) -> None:
         self._stop.wait(LOOK_S)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Start the nodes that are due and handle those that have exited."""
         for child in self.children:
             if child.process is None:

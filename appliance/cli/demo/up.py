@@ -112,7 +112,7 @@ def _start_router(supervisor: Supervisor, router: RouterProcess, timeout_s: floa
     while not supervisor.stopping and (missing := router.start()):
         if time.monotonic() > deadline_s:
             raise CommandError(Code.FAILED, f"the router is not ready after {timeout_s:g} s: {missing}")
-        supervisor.look()
+        supervisor.poll()
         supervisor.pause()
     return not supervisor.stopping
 
@@ -125,7 +125,7 @@ def _supervise(layout: Layout, router: RouterProcess | None, timeout_s: float, *
             _announce(layout, default=default)
             say(sys.stdout, "or      Ctrl-C here", "")
         while not supervisor.stopping:
-            supervisor.look()
+            supervisor.poll()
             if router is not None:
                 router.keep_running()
             supervisor.pause()
@@ -153,7 +153,7 @@ def _bring_up(supervisor: Supervisor, timeout_s: float) -> bool:
     starts = [_Start(nodes, layout, began_s) for nodes in layout.clusters]
     deadline_s = began_s + timeout_s
     while not supervisor.stopping:
-        supervisor.look()
+        supervisor.poll()
         start = next((start for start in starts if not start.done()), None)
         if start is None:
             return _settle(supervisor, deadline_s)
@@ -171,7 +171,7 @@ def _settle(supervisor: Supervisor, deadline_s: float) -> bool:
     """Wait until the status is healthy. A lasting problem does not fail the start; `_announce` names it."""
     until_s, announced = time.monotonic() + SETTLE_S, False
     while not supervisor.stopping and time.monotonic() < min(until_s, deadline_s):
-        supervisor.look()
+        supervisor.poll()
         codes = {problem["code"] for problem in _problems(supervisor.layout)}
         if not codes:
             break

@@ -129,32 +129,32 @@ def diff(old: int | None, new: int | None, output: Format) -> None:
     )
 
 
-def change(settings: Sequence[str], reason: str, manner: RunOptions) -> None:
+def change(settings: Sequence[str], reason: str, options: RunOptions) -> None:
     """Apply KEY=VALUE settings. Fail with exit code 7 after a concurrent change, or exit code 4 if refused."""
     patch = patch_of(settings)
     declared.refuse_repeated_drops(connect(), config_input.convert(patch).document)
-    _change("config set", [(patch, False)], reason, manner)
+    _change("config set", [(patch, False)], reason, options)
 
 
-def apply(file: str, whole: bool, reason: str, manner: RunOptions) -> None:
+def apply(file: str, whole: bool, reason: str, options: RunOptions) -> None:
     """Merge a file into the configuration, or replace the configuration if `whole` is set."""
-    _change("config apply", [(_read(file, whole=whole), whole)], reason, manner)
+    _change("config apply", [(_read(file, whole=whole), whole)], reason, options)
 
 
-def combine(replacement: str, file: str, settings: Sequence[str], manner: RunOptions) -> None:
+def combine(replacement: str, file: str, settings: Sequence[str], options: RunOptions) -> None:
     """Make one change from a replacement, a file to merge and KEY=VALUE settings, in that order. Each may be empty."""
     files = [(_read(name, whole=whole), whole) for name, whole in ((replacement, True), (file, False)) if name]
-    _change("config apply" if files else "config set", [*files, (patch_of(settings), False)], "", manner)
+    _change("config apply" if files else "config set", [*files, (patch_of(settings), False)], "", options)
 
 
-def _change(what: str, steps: Sequence[tuple[Mapping[str, object], bool]], reason: str, manner: RunOptions) -> None:
+def _change(what: str, steps: Sequence[tuple[Mapping[str, object], bool]], reason: str, options: RunOptions) -> None:
     held = _get()
     document = held["document"]
     for given, whole in steps:
         document = _converted(document, given, whole=whole)
         repeated = declared.repeated_drops(held["document"], config_input.convert(given).document)
         say(sys.stderr, *(escaped(f"note: {line}") for line in repeated))
-    _propose(what, held, document, reason, manner)
+    _propose(what, held, document, reason, options)
 
 
 def _converted(present: Mapping[str, object], given: Mapping[str, object], *, whole: bool) -> Mapping[str, object]:
@@ -173,17 +173,17 @@ def validate(file: str, output: Format) -> None:
     emit_checks("config validate", answer, output)
 
 
-def rollback(version: int, reason: str, manner: RunOptions) -> None:
+def rollback(version: int, reason: str, options: RunOptions) -> None:
     reason = reason or f"{ROLLBACK_REASON}{version}"
     if is_redacted(_version(version)["document"]):  # the node would keep the current secrets, not those of that version
         raise CommandError(Code.NOT_ALLOWED, f"version {version} has hidden values; use a token with scope admin")
     held, earlier = _get(), _version(version)["document"]
     for key in declared.dropped_by(held["document"], earlier):
         say(sys.stderr, escaped(f"note: {key}: left out, because a rollback does not repeat a drop"))
-    _propose("config rollback", held, declared.without_old_drops(held["document"], earlier), reason, manner)
+    _propose("config rollback", held, declared.without_old_drops(held["document"], earlier), reason, options)
 
 
-def edit(reason: str, manner: RunOptions) -> None:
+def edit(reason: str, options: RunOptions) -> None:
     """Open the configuration in an editor, then show and confirm the result like any other change."""
     if not sys.stdin.isatty():
         raise CommandError(Code.REFUSED, "config edit needs a terminal; use `config set` or `config apply` instead")
@@ -191,7 +191,7 @@ def edit(reason: str, manner: RunOptions) -> None:
     text = yaml.safe_dump(_editable(held["document"]), sort_keys=False, allow_unicode=True) if held["document"] else ""
     head = f"# Version {held['version']}. Omitted keys use defaults; see docs/reference/cluster-configuration.md.\n"
     edited = _document(lambda: _edited(head + text), "the edited text", may_be_empty=not text)
-    _propose("config edit", held, _converted({}, edited, whole=True), reason, manner)
+    _propose("config edit", held, _converted({}, edited, whole=True), reason, options)
 
 
 def _editable(section: Mapping[str, object], *, parameters: bool = False) -> dict[str, object]:
@@ -220,15 +220,15 @@ def _edited(text: str) -> bytes:
 
 
 def _propose(
-    what: str, held: Mapping[str, Any], document: Mapping[str, object], reason: str, manner: RunOptions
+    what: str, held: Mapping[str, Any], document: Mapping[str, object], reason: str, options: RunOptions
 ) -> None:
     """Show the differences, ask for confirmation, and replace the configuration if it is still at version `held`."""
     changed = changes(held["document"], document)
     if not changed:
         text = [f"nothing to change in version {held['version']}", *config_outcome.still_waiting(connect())]
-        emit(held, _table(held["document"]), manner.output, text=text)
+        emit(held, _table(held["document"]), options.output, text=text)
         return
-    if not manner.quiet:
+    if not options.quiet:
         say(sys.stderr, *(escaped(f"  {key}: {old} -> {new}") for key, old, new in changed))
     say(sys.stderr, *map(escaped, declared.new_warnings(held["document"], document)))
     question = f"Apply these changes to version {held['version']} of the cluster configuration?"
@@ -239,14 +239,14 @@ def _propose(
         question = escaped(f"This DROPS {dropped}. {question}")
     path = f"{_PATH}?{urlencode({'reason': reason})}" if reason else _PATH
     wanted = ChangeRequest(what, path, document, question, _etag(held), "PUT")
-    answer = request(client := connect(), wanted, manner)
+    answer = request(client := connect(), wanted, options)
     if answer is not None:
         version = held["version"] + 1
         applied = declared.outcome(client, held["document"], document, version)
         done = [*config_outcome.lines(client, version, held["document"], document), *applied]
-        if manner.output is not Format.TABLE and len(done) > 1 and not manner.quiet:
+        if options.output is not Format.TABLE and len(done) > 1 and not options.quiet:
             say(sys.stderr, *map(escaped, done))
-        emit(answer.body, _table(answer.body["document"]), manner.output, text=done)
+        emit(answer.body, _table(answer.body["document"]), options.output, text=done)
 
 
 def _history() -> Sequence[Mapping[str, Any]]:

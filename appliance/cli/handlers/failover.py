@@ -38,51 +38,51 @@ class Stated:
     """The old primary, whose host the operator has powered off (R16)."""
 
 
-def failover(to: str, reason: str, manner: RunOptions) -> int:
+def failover(to: str, reason: str, options: RunOptions) -> int:
     question = f"Promote {to} now? (The failover is refused if it could lose more data than the configuration allows.)"
-    return carry_out(ChangeRequest("failover", _PATH, {"to": to, "reason": reason}, question, is_risky=True), manner)
+    return carry_out(ChangeRequest("failover", _PATH, {"to": to, "reason": reason}, question, is_risky=True), options)
 
 
-def failover_with_loss(to: str, reason: str, stated: Stated, manner: RunOptions, *, skip_archive: bool = False) -> int:
+def failover_with_loss(to: str, reason: str, stated: Stated, options: RunOptions, *, skip_archive: bool = False) -> int:
     """Fail over with accepted data loss.
 
     Fail with exit code 4 unless the operator confirms the cluster name, at the prompt or with `--cluster`. If the old
     primary could still accept writes, the operator must also confirm that it is stopped.
     """
-    if not manner.dry_run:
-        _expect_name(stated.cluster, manner)
+    if not options.dry_run:
+        _expect_name(stated.cluster, options)
     body: dict[str, Any] = {"to": to, "reason": reason, "allow_data_loss": True, "skip_archive": skip_archive}
     client = connect()
     shown = client.change(_PATH, body, dry_run=True)
-    if manner.dry_run:
-        _emit(shown, manner.output)
+    if options.dry_run:
+        _emit(shown, options.output)
         return Code.DONE
     raise_if_refused("failover", shown)
     say(sys.stderr, *_lines(shown))
     prospect = shown.body["prospect"]
-    name = stated.cluster if manner.yes else typed("Type the cluster name to accept this permanent data loss: ")
+    name = stated.cluster if options.yes else typed("Type the cluster name to accept this permanent data loss: ")
     if not name:
         raise CommandError(Code.REFUSED, "failover not confirmed; nothing was changed")
-    body |= {"cluster": name, "accepts": prospect["accepts"] | {"stopped": _stopped(prospect, stated, manner)}}
+    body |= {"cluster": name, "accepts": prospect["accepts"] | {"stopped": _stopped(prospect, stated, options)}}
     operation = secrets.token_hex(8)
     answer = client.change(_PATH, body, operation=operation)
     raise_if_refused("failover", answer)
-    return conclude(client, answer, operation, manner)
+    return conclude(client, answer, operation, options)
 
 
-def _expect_name(cluster: str, manner: RunOptions) -> None:
-    if manner.yes and not cluster:
+def _expect_name(cluster: str, options: RunOptions) -> None:
+    if options.yes and not cluster:
         raise CommandError(Code.REFUSED, "--yes is not enough with --allow-data-loss; also pass --cluster NAME")
-    if not manner.yes:
+    if not options.yes:
         expect_terminal("failover --allow-data-loss", "--yes and --cluster NAME")
 
 
-def _stopped(prospect: Document, stated: Stated, manner: RunOptions) -> str:
+def _stopped(prospect: Document, stated: Stated, options: RunOptions) -> str:
     """Return the old primary's name if it is confirmed stopped. Fail with exit code 4 if that is needed but missing."""
     if stated.stopped or not prospect["may_write"]:
         return stated.stopped
     primary = prospect["primary"]
-    if manner.yes:
+    if options.yes:
         message = f"the cluster cannot verify that {primary} is stopped; power off its host and add --stopped {primary}"
         raise CommandError(Code.REFUSED, message)
     name = typed(f"Type the name of the old primary ({primary}) to confirm that its host is powered off: ")

@@ -17,73 +17,73 @@ from appliance.status.config_changes import as_typed
 from appliance.words import utc_datetime
 
 
-def pause(for_: str, reason: str, manner: RunOptions) -> None:
+def pause(for_: str, reason: str, options: RunOptions) -> None:
     question = "Pause the cluster? Automatic failover and PostgreSQL restarts are disabled until it is resumed."
     view = submit(
-        ChangeRequest("pause", "/api/v1/pause", {"for": for_, "reason": reason}, question, method="PUT"), manner
+        ChangeRequest("pause", "/api/v1/pause", {"for": for_, "reason": reason}, question, method="PUT"), options
     )
     if view is not None:
-        _report(view, f"✓ paused{_end(view['pause'])}; run `appliance resume` to end the pause", manner)
+        _report(view, f"✓ paused{_end(view['pause'])}; run `appliance resume` to end the pause", options)
 
 
-def resume(manner: RunOptions) -> None:
+def resume(options: RunOptions) -> None:
     question = "Resume the cluster?"
-    view = submit(ChangeRequest("resume", "/api/v1/pause", {}, question, method="DELETE"), manner)
+    view = submit(ChangeRequest("resume", "/api/v1/pause", {}, question, method="DELETE"), options)
     if view is not None:
-        _report(view, "✓ resumed: automatic failover and restarts are enabled", manner)
+        _report(view, "✓ resumed: automatic failover and restarts are enabled", options)
 
 
-def begin_maintenance(member: str, for_: str, reason: str, manner: RunOptions) -> None:
+def begin_maintenance(member: str, for_: str, reason: str, options: RunOptions) -> None:
     """Start maintenance and wait until the member can be stopped.
 
     On timeout, fail with exit code 5. The Raft leader keeps trying.
     """
     path, question = _path(member, "maintenance"), f"Take {member} out of service for maintenance?"
-    view = submit(ChangeRequest("maintenance", path, {"for": for_, "reason": reason}, question, method="PUT"), manner)
+    view = submit(ChangeRequest("maintenance", path, {"for": for_, "reason": reason}, question, method="PUT"), options)
     if view is None:
         return
-    if manner.wait and not _may_stop(connect(), member, manner.timeout_s):
+    if options.wait and not _may_stop(connect(), member, options.timeout_s):
         message = f"{member} is in maintenance but is still the primary or a synchronous standby"
         raise CommandError(Code.UNKNOWN, f"{message}; see `appliance status`")
-    ready = manner.wait or any(m["name"] == member and m["may_stop"] for m in view["members"])
+    ready = options.wait or any(m["name"] == member and m["may_stop"] for m in view["members"])
     state = "can be stopped" if ready else "is entering maintenance and must not be stopped yet"
     if ready and view["primary"] == member:
         say(sys.stderr, f"  {member} is no longer the primary; see `appliance history`")
     if for_:
         say(sys.stderr, f"  the maintenance ends by itself after {for_}, even if {member} is not back")
-    _report(view, f"✓ {member} {state}; run `appliance maintenance off {member}` when it is back", manner)
+    _report(view, f"✓ {member} {state}; run `appliance maintenance off {member}` when it is back", options)
 
 
-def end_maintenance(member: str, manner: RunOptions) -> None:
+def end_maintenance(member: str, options: RunOptions) -> None:
     question = f"Put {member} back into service?"
-    view = submit(ChangeRequest("maintenance", _path(member, "maintenance"), {}, question, method="DELETE"), manner)
+    view = submit(ChangeRequest("maintenance", _path(member, "maintenance"), {}, question, method="DELETE"), options)
     if view is not None:
         state = next((each["state"] for each in view["members"] if each["name"] == member), "unknown")
         line = f"✓ {member} is in service again"
         if state not in {"running", "streaming"} and not _is_witness_up(view, member):
             line = f"✓ the maintenance of {member} has ended, but its state is {state}; see `appliance status`"
-        _report(view, line, manner)
+        _report(view, line, options)
 
 
 def _is_witness_up(view: Document, member: str) -> bool:
     return any(m["name"] == member and m["role"] == "witness" and m["state"] != "unknown" for m in view["members"])
 
 
-def tag(member: str, settings: Sequence[str], reason: str, manner: RunOptions) -> None:
+def tag(member: str, settings: Sequence[str], reason: str, options: RunOptions) -> None:
     body = {"tags": _tags(settings), "reason": reason}
     change = ChangeRequest("tags", _path(member, "tags"), body, f"Change the tags of {member}?", method="PATCH")
-    view = submit(change, manner)
+    view = submit(change, options)
     if view is not None:
         tags = next(m["tags"] for m in view["members"] if m["name"] == member)
         emit(
             tags,
             Table(["TAG", "VALUE"], [[name, as_typed(value)] for name, value in sorted(tags.items())]),
-            manner.output,
+            options.output,
         )
 
 
-def _report(view: Document, line: str, manner: RunOptions) -> None:
-    emit(view, Table(["CLUSTER", "PRIMARY"], [[view["name"], view["primary"] or "-"]]), manner.output, text=[line])
+def _report(view: Document, line: str, options: RunOptions) -> None:
+    emit(view, Table(["CLUSTER", "PRIMARY"], [[view["name"], view["primary"] or "-"]]), options.output, text=[line])
 
 
 def _end(rest: Document | None) -> str:

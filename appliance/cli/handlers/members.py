@@ -32,7 +32,7 @@ def _member(member: Mapping[str, Any]) -> list[str]:
     return [member["name"], member["kind"], member["state"], postgres, raft["address"], raft["role"] or "none"]
 
 
-def remove(name: str, force: bool, reason: str, manner: RunOptions) -> None:
+def remove(name: str, force: bool, reason: str, options: RunOptions) -> None:
     """Remove a member and wait until it has left Raft.
 
     On timeout, fail with exit code 5. The Raft leader keeps trying.
@@ -40,16 +40,16 @@ def remove(name: str, force: bool, reason: str, manner: RunOptions) -> None:
     body = {"member": name, "force": force, "reason": reason}
     question = f"Remove {name} from the cluster? Its data stays on disk, but the other nodes will reject it."
     client = connect()
-    answer = request(client, ChangeRequest("removal", "/api/v1/removals", body, question), manner)
+    answer = request(client, ChangeRequest("removal", "/api/v1/removals", body, question), options)
     if answer is None:
         return
-    if manner.wait and not _gone(client, name, manner.timeout_s):
+    if options.wait and not _gone(client, name, options.timeout_s):
         message = f"{name} was removed from the cluster but is still a Raft peer; see `appliance status`"
         raise CommandError(Code.UNKNOWN, message)
     line = f"✓ {name} was removed from the cluster"
-    if not manner.wait:
+    if not options.wait:
         line += "; it may still be a Raft voter, see `appliance members list`"
-    emit(answer.body, Table(["MEMBER"], [[name]]), manner.output, text=[line])
+    emit(answer.body, Table(["MEMBER"], [[name]]), options.output, text=[line])
 
 
 @waiting("waiting for the member to leave")

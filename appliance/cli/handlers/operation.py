@@ -70,25 +70,25 @@ class ChangeRequest:
         )
 
 
-def carry_out(change: ChangeRequest, manner: RunOptions) -> int:
+def carry_out(change: ChangeRequest, options: RunOptions) -> int:
     """Request and follow an operation. Use exit code 4 for a refusal, and exit code 5 if the outcome is unknown."""
     client, operation = connect(), secrets.token_hex(8)
-    answer = request(client, change, manner, operation)
-    return Code.DONE if answer is None else conclude(client, answer, operation, manner)
+    answer = request(client, change, options, operation)
+    return Code.DONE if answer is None else conclude(client, answer, operation, options)
 
 
-def conclude(client: Client, answer: Answer, operation: str, manner: RunOptions) -> int:
+def conclude(client: Client, answer: Answer, operation: str, options: RunOptions) -> int:
     """Follow an accepted operation until it finishes, unless it is scheduled or --no-wait was given."""
     if answer.text("phase") == "scheduled":
         text = [
             f"✓ {answer.text('kind')} {operation} is scheduled; to cancel: `appliance operations cancel {operation}`"
         ]
-        emit(answer.body, operation_table([answer.body]), manner.output, text=text)
+        emit(answer.body, operation_table([answer.body]), options.output, text=text)
         return Code.DONE
-    if not manner.wait:
-        emit(answer.body, Table(["ID"], [[operation]]), manner.output, text=[operation])
+    if not options.wait:
+        emit(answer.body, Table(["ID"], [[operation]]), options.output, text=[operation])
         return Code.UNKNOWN
-    return show_done(completed(client, operation, manner.timeout_s), manner.output)
+    return show_done(completed(client, operation, options.timeout_s), options.output)
 
 
 def completed(client: Client, operation: str, timeout_s: float) -> Document:
@@ -135,32 +135,32 @@ def wait(operation: str, timeout_s: float, output: Format) -> int:
     return show_done(completed(client, operation, timeout_s), output)
 
 
-def request(client: Client, change: ChangeRequest, manner: RunOptions, operation: str | None = None) -> Answer | None:
+def request(client: Client, change: ChangeRequest, options: RunOptions, operation: str | None = None) -> Answer | None:
     """Show the checks, confirm and send the request. Return None after a dry run; fail with exit code 4 if refused."""
-    if not (manner.yes or manner.dry_run):
+    if not (options.yes or options.dry_run):
         expect_terminal(change.what)
-    if manner.dry_run or not manner.yes:
-        _show_plan(client, change, manner)
-    if manner.dry_run:
+    if options.dry_run or not options.yes:
+        _show_plan(client, change, options)
+    if options.dry_run:
         return None
-    if not manner.yes:
+    if not options.yes:
         confirm(change.what, change.question)
     answer = change.send(client, operation)
     raise_if_refused(change.what, answer)
     return answer
 
 
-def submit(change: ChangeRequest, manner: RunOptions) -> Document | None:
+def submit(change: ChangeRequest, options: RunOptions) -> Document | None:
     """Send the request and return the resulting cluster status, or None after a dry run."""
-    answer = request(connect(), change, manner)
+    answer = request(connect(), change, options)
     return None if answer is None else answer.body
 
 
-def _show_plan(client: Client, change: ChangeRequest, manner: RunOptions) -> None:
+def _show_plan(client: Client, change: ChangeRequest, options: RunOptions) -> None:
     """Show the result of a dry run. Fail with exit code 4 if a check did not pass."""
     answer = change.send(client, dry_run=True)
-    if manner.dry_run:
-        emit_checks(change.what, answer, manner.output)
+    if options.dry_run:
+        emit_checks(change.what, answer, options.output)
     elif not answer.ok:
         raise refused(change.what, answer, prompt_lines)
     elif change.is_risky or change.overrides_checks:

@@ -47,7 +47,7 @@ _LOOK_S = 0.2
 _POOLERS_S = 5.0
 
 
-def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> None:
+def rotate(application: bool, users: Sequence[str], options: RunOptions) -> None:
     client = connect()
     config = _of_the_primary(client)
     _expect_own_file(config)
@@ -59,10 +59,10 @@ def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> None:
         raise CommandError(Code.REFUSED, f"--application: {config.name} has no bootstrap.application; use ALTER ROLE")
     databases = _citus_databases(client) if role else []
     reload = ChangeRequest(_WHAT, "/api/v1/reloads", {"members": [config.name], "reason": "new passwords"}, "")
-    if manner.dry_run:
-        request(client, reload, manner)
+    if options.dry_run:
+        request(client, reload, options)
         return
-    if not manner.yes:
+    if not options.yes:
         expect_terminal(_WHAT)
         names = ", ".join(filter(None, (role, *declared)))
         warning = f" The old password of {names} will stop working." if names else ""
@@ -83,18 +83,18 @@ def rotate(application: bool, users: Sequence[str], manner: RunOptions) -> None:
                 )
                 monitor.execute(change.as_string())
                 _propagate(config, databases, change.as_string())
-            request(client, reload, replace(manner, yes=True))
+            request(client, reload, replace(options, yes=True))
         except (PostgresError, CommandError) as error:
             raise CommandError(Code.FAILED, f"{error}; run the command again") from None
         try:
-            _wait(client, monitor, new, declared, manner.timeout_s)
+            _wait(client, monitor, new, declared, options.timeout_s)
         finally:
             if new.replication_rotated_at == new.rotated_at:
                 _end_old_sessions(client, monitor, new.rotated_at)
     if role or declared:
         _wait_for_poolers(client, config)
     at = new.rotated_at
-    emit({"rotated_at": at}, Table(["ROTATED"], [[at]]), manner.output, text=["✓ every member has the new passwords"])
+    emit({"rotated_at": at}, Table(["ROTATED"], [[at]]), options.output, text=["✓ every member has the new passwords"])
     changed = filter(None, (role, *declared))
     say(sys.stderr, *(f"  `appliance dsn --user {shlex.quote(user)}` prints the new password" for user in changed))
 

@@ -17,13 +17,13 @@ def status(output: Format) -> None:
     emit(view, table, output, text=[*_summary(view), "", *table.lines(), *_problems(view)])
 
 
-def transfer_leader(to: str, manner: RunOptions) -> None:
+def transfer_leader(to: str, options: RunOptions) -> None:
     """Transfer Raft leadership and wait for the result, which takes at most one election timeout."""
     target = to or "the voter with the most complete log"
     question = f"Transfer Raft leadership to {target}? The PostgreSQL primary does not change."
     change = ChangeRequest("transfer", "/api/v1/raft/leader", {"to": to}, question)
     try:
-        answer = request(connect(), change, manner)
+        answer = request(connect(), change, options)
     except CommandError as error:
         if error.code is not Code.UNKNOWN:
             raise
@@ -33,7 +33,7 @@ def transfer_leader(to: str, manner: RunOptions) -> None:
     if answer is None:
         return
     message = answer.text("message")
-    emit(answer.body, Table(["MESSAGE"], [[message]]), manner.output, text=[f"✓ {message}"])
+    emit(answer.body, Table(["MESSAGE"], [[message]]), options.output, text=[f"✓ {message}"])
 
 
 def _summary(view: Document) -> Iterator[str]:

@@ -65,7 +65,7 @@ def _one_of(chosen: Selection, *, now: bool) -> Selection:
     return replace(chosen, members=[secrets.choice(found)], all_members=False)
 
 
-def restart(chosen: Selection, rolling: bool, reason: str, at: str | None, manner: RunOptions, **newer: float) -> int:
+def restart(chosen: Selection, rolling: bool, reason: str, at: str | None, options: RunOptions, **newer: float) -> int:
     if not (chosen.members or chosen.all_members or chosen.pending or chosen.role or chosen.any_one):
         raise CommandError(Code.USAGE, "no members selected; name them, or use --all, --pending or --role")
     if chosen.members and chosen.all_members:
@@ -83,7 +83,7 @@ def restart(chosen: Selection, rolling: bool, reason: str, at: str | None, manne
         **newer,
     }
     question = "Restart PostgreSQL on the selected members, one at a time?"
-    return carry_out(ChangeRequest("restart", "/api/v1/restarts", body, question), manner)
+    return carry_out(ChangeRequest("restart", "/api/v1/restarts", body, question), options)
 
 
 def _version(text: str) -> int:
@@ -97,7 +97,7 @@ def _version(text: str) -> int:
 
 
 def reinit(
-    member: str, source: str, reason: str, manner: RunOptions, *, delta: bool = False, in_place: bool = False
+    member: str, source: str, reason: str, options: RunOptions, *, delta: bool = False, in_place: bool = False
 ) -> int:
     question = f"Replace the data directory of {member} with a new base backup{f' from {source}' if source else ''}?"
     body = {"member": member, "from": source, "reason": reason, **({"delta": True} if delta else {})}
@@ -105,7 +105,7 @@ def reinit(
         body["in_place"] = True
         question = f"Destroy the data directory of {member}, with any commits that only it has, and then rebuild it?"
     limit_s = REPOSITORY_LIMIT_S if source == "backup" else CHANGE_LIMIT_S
-    return carry_out(ChangeRequest("reinit", "/api/v1/reinits", body, question, limit_s=limit_s), manner)
+    return carry_out(ChangeRequest("reinit", "/api/v1/reinits", body, question, limit_s=limit_s), options)
 
 
 def without_cluster(names: Sequence[str]) -> Sequence[str]:
@@ -137,16 +137,16 @@ def candidate(names: Sequence[str], to: str | None) -> str | None:
     return wanted[0] if wanted else None
 
 
-def cancel(operation: str, manner: RunOptions) -> None:
+def cancel(operation: str, options: RunOptions) -> None:
     client, path = connect(), f"/api/v1/operations/{operation}"
     change = ChangeRequest("cancel", path, {}, f"Cancel {operation}?", method="DELETE")
-    answer = request(client, change, manner, "")
+    answer = request(client, change, options, "")
     if answer is not None:
         text = [f"✓ {answer.text('kind')} {operation} is {answer.text('phase')}"]
-        emit(answer.body, Table(["ID", "PHASE"], [[operation, answer.text("phase")]]), manner.output, text=text)
+        emit(answer.body, Table(["ID", "PHASE"], [[operation, answer.text("phase")]]), options.output, text=text)
 
 
-def flush(words: Sequence[str], role: str, manner: RunOptions) -> None:
+def flush(words: Sequence[str], role: str, options: RunOptions) -> None:
     """Cancel scheduled operations of one kind, like `patronictl flush`. Restarts can be selected by member or role."""
     given = [word for word in words if word]
     kind = given[-1] if given else ""
@@ -163,7 +163,7 @@ def flush(words: Sequence[str], role: str, manner: RunOptions) -> None:
     if not found:
         raise CommandError(Code.FAILED, f"no {kind} is scheduled")
     for operation in found:
-        cancel(operation, manner)
+        cancel(operation, options)
 
 
 def _restarted_by(view: Document, wish: Document, *, by_role: bool) -> set[str]:

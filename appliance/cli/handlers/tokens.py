@@ -26,15 +26,15 @@ def create(name: str, right: str, valid_for: str, output: Format) -> None:
     emit(answer.body, _table([answer.body]), output, text=[answer.text("token")])
 
 
-def revoke(token: str, manner: RunOptions) -> None:
+def revoke(token: str, options: RunOptions) -> None:
     if not _NAME.fullmatch(token):
         raise CommandError(Code.USAGE, f"{token!r} is not a valid token name or ID; see `appliance tokens list`")
     question = f"Revoke {token}? Requests with this token will be rejected."
     change = ChangeRequest("revocation", f"{_PATH}/{token}", {}, question, method="DELETE")
-    answer = request(connect(), change, manner)
+    answer = request(connect(), change, options)
     if answer is not None:
         left = answer.body["tokens"]
-        emit(left, _table(left), manner.output, text=[f"✓ {token} is revoked"])
+        emit(left, _table(left), options.output, text=[f"✓ {token} is revoked"])
 
 
 def _table(tokens: list[Document]) -> Table:

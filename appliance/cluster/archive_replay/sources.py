@@ -55,17 +55,17 @@ def has_archive(state: ClusterState, policy: Policy) -> bool:
 
 def current_timeline(state: ClusterState) -> int:
     """Return the newest timeline that is known to have been opened."""
-    held = state.appointment
-    assert held is not None
-    return held.timeline if held.opened else held.start.timeline
+    appointment = state.appointment
+    assert appointment is not None
+    return appointment.timeline if appointment.opened else appointment.start.timeline
 
 
 def may_follow(state: ClusterState, timeline: int) -> bool:
     """Return whether a later timeline in the archive continues the cluster's history, and was not abandoned."""
-    held = state.appointment
-    if held is None or timeline <= current_timeline(state):
+    appointment = state.appointment
+    if appointment is None or timeline <= current_timeline(state):
         return False
-    if timeline == held.timeline:  # its primary was lost before the log had the promotion
+    if timeline == appointment.timeline:  # its primary was lost before the log had the promotion
         return True
     # Only a lost majority or the other site can have assigned a number that this log does not know.
     return timeline > state.highest_timeline and (follows_recovery(state) or promotes_site(state))

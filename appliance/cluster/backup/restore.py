@@ -39,10 +39,10 @@ def may_still_write(state: ClusterState) -> str | None:
 
 def keeps_history(state: ClusterState) -> bool:
     """Return whether a restore can record that it could be undone, once the primary has archived its last WAL."""
-    catalog, held = state.backups.catalog, state.appointment
-    if state.format < 4 or catalog is None or held is None:
+    catalog, appointment = state.backups.catalog, state.appointment
+    if state.format < 4 or catalog is None or appointment is None:
         return False
-    return catalog.timeline == held.timeline and bool(catalog.windows) and catalog.open_gap is None
+    return catalog.timeline == appointment.timeline and bool(catalog.windows) and catalog.open_gap is None
 
 
 def staged(state: ClusterState, command: RestoreStaged) -> ClusterState | str:

@@ -13,7 +13,7 @@ _PEM_LIMIT = 32 << 10
 
 def card_of(state: ClusterState, index: int, link: str) -> Card:
     """Return the card for the peer of this link, from the state that was applied up to `index`."""
-    held, peer = state.appointment, state.links[link].card if link in state.links else None
+    appointment, peer = state.appointment, state.links[link].card if link in state.links else None
     return Card(
         authorities=state.authorities,
         members={m.name: Addresses(m.raft, m.postgres, m.api_url, zone_of(m)) for m in state.members.values()},
@@ -21,8 +21,8 @@ def card_of(state: ClusterState, index: int, link: str) -> Card:
         index=index,
         system_identifier=state.system_identifier,
         standby=state.last_primary is None,
-        primary=state.primary or "" if held is not None and held.opened else "",
-        epoch=held.epoch if held is not None else 0,
+        primary=state.primary or "" if appointment is not None and appointment.opened else "",
+        epoch=appointment.epoch if appointment is not None else 0,
         trusts=peer.authorities.names if peer is not None else (),
         site=site_card(state),
         citus=citus_card(state),

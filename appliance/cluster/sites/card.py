@@ -19,7 +19,7 @@ HAS_HBA = "pg_hba"
 
 
 def site_card(state: ClusterState) -> SiteCard | None:
-    site, held = state.site, state.appointment
+    site, appointment = state.site, state.appointment
     if site is None:
         return None
     policy, peer, terms = policy_in_force(state), peer_card(state), bound(state)
@@ -32,7 +32,7 @@ def site_card(state: ClusterState) -> SiteCard | None:
         stopped=stopped,
         fenced=stopped and not site.doubt,
         handover=site.handover,
-        stopped_at=held.ended if held is not None and site.handover and has_stopped(state) else None,
+        stopped_at=appointment.ended if appointment is not None and site.handover and has_stopped(state) else None,
         failed=site.failed,
         wanted=wanted(state, policy),
         agreed=site.agreed,
@@ -46,12 +46,12 @@ def site_card(state: ClusterState) -> SiteCard | None:
 
 def unwilling(state: ClusterState, policy: Policy) -> str:
     """Return why this site cannot promise to stop without a site lease, or an empty string (R26)."""
-    held, terms = state.appointment, policy.site_failover
+    appointment, terms = state.appointment, policy.site_failover
     if terms is None:
         return "site_failover is not set"
     if link_of(state, LinkKind.ARBITER) is None:
         return "no arbiter is linked"
-    if state.pause is not None or (held is not None and held.unguarded):
+    if state.pause is not None or (appointment is not None and appointment.unguarded):
         return "the cluster is paused"
     if state.upgrade is not None and (state.frozen or not state.upgrade.opened):
         return "a major upgrade is running"

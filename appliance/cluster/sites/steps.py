@@ -126,13 +126,13 @@ def _begin_handover(state: ClusterState, site: Site, command: BeginHandover) -> 
 
 
 def _hand_over(state: ClusterState, site: Site, end: Position) -> ClusterState | str:
-    held = state.appointment
-    if held is None or state.standby is None or not standby.has_stopped(state) or held.ended != end:
+    appointment = state.appointment
+    if appointment is None or state.standby is None or not standby.has_stopped(state) or appointment.ended != end:
         return "site.running: the primary has not stopped cleanly at that position"
     term = Term(site.term.number + 1, site.peer, Cause.SWITCHOVER, end, state.highest_timeline)
     # The other site has replayed this WAL, so its history need not be compared.
     given = replace(state, site=replace(site, term=term, handover=""), standby=replace(state.standby, adopted=True))
-    return standby.step(given, NameStandbyLeader(state.epoch, held.node))
+    return standby.step(given, NameStandbyLeader(state.epoch, appointment.node))
 
 
 def _take(state: ClusterState, site: Site, command: TakeTerm) -> ClusterState | str:
@@ -203,7 +203,7 @@ def _draining(state: ClusterState) -> ClusterState:
 
 def settled(before: ClusterState, command: Command, after: ClusterState) -> ClusterState:
     """Update what follows from any command: the agreement on automatic failover, and the consequences of yielding."""
-    site, peer, held = after.site, peer_card(after), before.appointment
+    site, peer, appointment = after.site, peer_card(after), before.appointment
     if site is None:
         return after
     own = wanted(after, policy_in_force(after))
@@ -213,8 +213,8 @@ def settled(before: ClusterState, command: Command, after: ClusterState) -> Clus
     followed = peer is not None and peer.stopped and peer.term.number == site.term.number
     if site.waived and (followed or follows(after)):
         site = replace(site, waived=False)
-    if yields(before) and not yields(after) and held is not None:
-        unbounded = held.unguarded or any(listed.wanted.failsafe for listed in before.sync)
+    if yields(before) and not yields(after) and appointment is not None:
+        unbounded = appointment.unguarded or any(listed.wanted.failsafe for listed in before.sync)
         site = replace(site, doubt=unbounded and before.lease is not LeaseStatus.RELEASED)
     if after.standby is None:
         site = replace(site, doubt=False, gave_up=False)

@@ -45,10 +45,10 @@ def settled(before: ClusterState, after: ClusterState) -> ClusterState:
 
 def has_inherited_data(state: ClusterState) -> bool:
     """Return whether the primary is the first after a standby cluster, or after a bootstrap from a backup."""
-    held = state.last_primary
-    if held is None or state.adoption is not None:
+    appointment = state.last_primary
+    if appointment is None or state.adoption is not None:
         return False
-    return held.ends_standby or (held.epoch == 1 and held.timeline > 1)
+    return appointment.ends_standby or (appointment.epoch == 1 and appointment.timeline > 1)
 
 
 def _lost(state: ClusterState, slot: KeptSlot) -> KeptSlot:

@@ -113,12 +113,12 @@ def has_stopped(state: ClusterState) -> bool:
 
     After a crash, one more primary is elected, so that the standby leader starts with every acknowledged commit.
     """
-    standby, held = state.standby, state.appointment
-    if yields(state) and held is not None:  # R25: the other site does not wait for a clean shutdown
-        return state.lease not in UNENDED or held.unguarded
-    if standby is None or held is None or state.lease is not LeaseStatus.RELEASED or state.election is not None:
+    standby, appointment = state.standby, state.appointment
+    if yields(state) and appointment is not None:  # R25: the other site does not wait for a clean shutdown
+        return state.lease not in UNENDED or appointment.unguarded
+    if standby is None or appointment is None or state.lease is not LeaseStatus.RELEASED or state.election is not None:
         return False
-    return held.ended is not None or (held.opened and held.epoch > standby.epoch)
+    return appointment.ended is not None or (appointment.opened and appointment.epoch > standby.epoch)
 
 
 def election_refused(state: ClusterState) -> str | None:
@@ -133,8 +133,8 @@ def election_refused(state: ClusterState) -> str | None:
 
 
 def _name_leader(state: ClusterState, standby: StandbyCluster, command: NameStandbyLeader) -> ClusterState | str:
-    member, held, order = state.members.get(command.node), state.appointment, command.order
-    assert held is not None
+    member, appointment, order = state.members.get(command.node), state.appointment, command.order
+    assert appointment is not None
     if member is None or member.role is NodeRole.WITNESS:
         return f"candidate.no_data: {command.node} is not a member with PostgreSQL"
     if standby.stage is StandbyStage.ELECTING and awaited_end(state) is not None:
@@ -142,30 +142,30 @@ def _name_leader(state: ClusterState, standby: StandbyCluster, command: NameStan
     stopping = standby.stage is StandbyStage.DEMOTING and not has_stopped(state)
     if standby.stage is StandbyStage.ELECTING or stopping or (state.site is not None and state.site.handover):
         return f"standby.stage: the cluster is {standby.stage}"
-    if not held.opened:  # the other site took over before this promotion was recorded
-        held = replace(held, opened=True, timeline=held.start.timeline)
+    if not appointment.opened:  # the other site took over before this promotion was recorded
+        appointment = replace(appointment, opened=True, timeline=appointment.start.timeline)
     if standby.stage is StandbyStage.DEMOTING:
-        standby = replace(standby, stage=StandbyStage.FOLLOWING, last_primary=held.node, end=held.ended)
-    leader = replace(held, epoch=state.epoch + 1, node=member.name, incarnation=member.incarnation)
+        standby = replace(standby, stage=StandbyStage.FOLLOWING, last_primary=appointment.node, end=appointment.ended)
+    leader = replace(appointment, epoch=state.epoch + 1, node=member.name, incarnation=member.incarnation)
     leader = replace(leader, holders=frozenset(), before=(), ended=None, unguarded=False)
     named = without_lease(replace(state, epoch=leader.epoch, appointment=leader, standby=standby))
     if not command.operation:
         return named
     done = f"{member.name} is the standby leader"
-    asked = (command.operation, command.kind, order.requester, order.reason, held.node, member.name, state.epoch)
+    asked = (command.operation, command.kind, order.requester, order.reason, appointment.node, member.name, state.epoch)
     return operations.recorded(named, Operation(*asked, Phase.DONE, (PhaseMark(Phase.DONE, order.at, done),), done))
 
 
 def _adopt(state: ClusterState, standby: StandbyCluster, command: AdoptHistory) -> ClusterState | str:
     """Keep the timelines that the source does not have, so that their numbers are not assigned again (R14)."""
-    held, numbers = state.appointment, (*(ended.timeline for ended in command.ancestors), command.timeline)
-    assert held is not None
+    appointment, numbers = state.appointment, (*(ended.timeline for ended in command.ancestors), command.timeline)
+    assert appointment is not None
     if state.standby_leader is None or command.config_version != state.config.version:
         return "standby.stage: the source or the stage has changed"
     if not all(older < newer for older, newer in pairwise((0, *numbers))):
         return "timeline.parent: the timelines of a history must increase"
-    if standby.adopted and command.timeline < held.timeline:
-        return f"source.behind: the source is on timeline {command.timeline}, and the cluster on {held.timeline}"
+    if standby.adopted and command.timeline < appointment.timeline:
+        return f"source.behind: the source is on timeline {command.timeline}, and the cluster on {appointment.timeline}"
     known = {timeline.number: timeline for timeline in state.timelines}
     for number, parent in zip(numbers, (Position(0, 0), *command.ancestors), strict=True):
         theirs, ours = Timeline(number, 0, "", parent.timeline, parent.lsn), known.get(number)
@@ -175,7 +175,7 @@ def _adopt(state: ClusterState, standby: StandbyCluster, command: AdoptHistory) 
     return replace(
         state,
         timelines=tuple(known[number] for number in sorted(known) if number >= oldest),
-        appointment=replace(held, timeline=command.timeline),
+        appointment=replace(appointment, timeline=command.timeline),
         standby=replace(standby, adopted=True),
         reclone=state.reclone | (command.reclone & state.members.keys()),
     )
@@ -196,10 +196,13 @@ def events_of(before: ClusterState, after: ClusterState, at: str) -> Iterator[Ev
     if stages[1] is not stages[0] and stages[1] in _STAGE_EVENTS:
         kind, text = _STAGE_EVENTS[stages[1]]
         yield Event(0, at, kind, "", text)
-    leader, held = after.standby_leader, after.appointment
+    leader, appointment = after.standby_leader, after.appointment
     if leader is not None and leader != before.standby_leader:
         yield Event(0, at, "standby.leader", leader, f"{leader} is the standby leader")
     elif (
-        leader and held is not None and before.appointment is not None and held.timeline != before.appointment.timeline
+        leader
+        and appointment is not None
+        and before.appointment is not None
+        and appointment.timeline != before.appointment.timeline
     ):
-        yield Event(0, at, "standby.timeline", "", f"the source is on timeline {held.timeline}")
+        yield Event(0, at, "standby.timeline", "", f"the source is on timeline {appointment.timeline}")

@@ -37,8 +37,8 @@ def last_checkpoint(state: ClusterState) -> Position | None:
 
 def stopped_with_primary(state: ClusterState, name: str, found: Stopped | None) -> bool:
     """Return whether the member's known directory is shut down at the primary's shutdown checkpoint."""
-    member, held = state.members.get(name), state.appointment
-    if found is None or member is None or held is None or not member.incarnation:
+    member, appointment = state.members.get(name), state.appointment
+    if found is None or member is None or appointment is None or not member.incarnation:
         return False
     return (found.incarnation, found.checkpoint) == (member.incarnation, last_checkpoint(state))
 
@@ -119,8 +119,11 @@ def _of_site(state: ClusterState) -> ClusterState:
         state = replace(state, site=replace(state.site, lossless=(), unconfirmed=(), gave_up=False))
     if state.standby is None or state.appointment is None:
         return state
-    standby, held = replace(state.standby, last_primary="", end=None), replace(state.appointment, holders=frozenset())
-    return without_lease(replace(state, standby=standby, appointment=held, reclone=frozenset()))
+    standby, appointment = (
+        replace(state.standby, last_primary="", end=None),
+        replace(state.appointment, holders=frozenset()),
+    )
+    return without_lease(replace(state, standby=standby, appointment=appointment, reclone=frozenset()))
 
 
 def _switch_refused(state: ClusterState, upgrade: Upgrade, command: SwitchGeneration) -> str | None:
@@ -142,15 +145,15 @@ def _switch_refused(state: ClusterState, upgrade: Upgrade, command: SwitchGenera
 
 def restore(state: ClusterState, upgrade: Upgrade, command: RestoreGeneration) -> ClusterState | str:
     """Record the kept directory as a primary that has stopped. An ordinary election then promotes it."""
-    plan, previous, held, at = upgrade.plan, upgrade.previous, state.appointment, command.at
+    plan, previous, appointment, at = upgrade.plan, upgrade.previous, state.appointment, command.at
     assert previous is not None
-    assert held is not None
+    assert appointment is not None
     if command.kept != way_back(state) and not (follows(state) and command.kept == NOTHING_KEPT):
         return f"upgrade.keep_back: {plan.kept} no longer has the data directory that was kept"
     if upgrade.diverged and (own := upgrade.current) and (own.sealed is None or (own.verified_lsn and not own.audited)):
         return f"upgrade.keep_back: {plan.kept} has not stopped, or the last WAL is not checked"
     if state.lease in UNENDED:
-        return f"lease.held: {held.node} holds the lease of epoch {held.epoch}"
+        return f"lease.held: {appointment.node} holds the lease of epoch {appointment.epoch}"
     if (refused := may_still_write(state) or config_conflict(state, previous)) is not None:
         return refused
     assert upgrade.converted is not None
@@ -160,7 +163,7 @@ def restore(state: ClusterState, upgrade: Upgrade, command: RestoreGeneration) -
         f"rolled back to PostgreSQL {plan.old_major}",
     )
     entry = HistoryEntry(
-        at, Change.ROLLBACK, state.epoch + 1, end.timeline, 0, held.node, _standby_leader(state, usable), reason
+        at, Change.ROLLBACK, state.epoch + 1, end.timeline, 0, appointment.node, _standby_leader(state, usable), reason
     )
     entry = replace(entry, opened_at=at, lost=_lost(state, upgrade))
     document = restored_document(state, previous)
@@ -200,7 +203,9 @@ def _begun(
 ) -> ClusterState:
     """Appoint the generation's first primary, and void every directory that `incarnations` does not list."""
     policy = stored_policy(state.config)
-    held = elections.without_election(policy, entry.epoch, entry.primary, incarnations.get(entry.primary, ""), start)
+    appointment = elections.without_election(
+        policy, entry.epoch, entry.primary, incarnations.get(entry.primary, ""), start
+    )
     void = {m.name for m in state.members.values() if m.role is not NodeRole.WITNESS} - incarnations.keys()
     return replace(
         state,
@@ -209,7 +214,7 @@ def _begun(
             for name, member in state.members.items()
         },
         epoch=entry.epoch,
-        appointment=replace(held, holders=frozenset(incarnations), has_all_wal=True),
+        appointment=replace(appointment, holders=frozenset(incarnations), has_all_wal=True),
         election=None,
         sync=(SyncVersion(state.sync_now.version + 1, entry.epoch, wanted),),
         last_known=start,

@@ -140,7 +140,7 @@ def _expect(upgrade: Upgrade, *stages: Stage) -> str | None:
 
 def _begin(state: ClusterState, command: BeginUpgrade) -> ClusterState | str:
     """The caller has validated the plan's document."""
-    plan, held = command.plan, state.appointment
+    plan, appointment = command.plan, state.appointment
     if state.format < SINCE_FORMAT:
         return "upgrade.format: a major upgrade needs state format 2; upgrade pg-appliance on every member first"
     if state.upgrade is not None:
@@ -149,9 +149,9 @@ def _begin(state: ClusterState, command: BeginUpgrade) -> ClusterState | str:
         return "adopt.running: the adoption is unfinished; run `appliance adopt finish` first"
     primary = "" if follows(state) and state.standby_leader is not None else state.primary
     if (
-        held is None
+        appointment is None
         or not (state.has_source or primary == "")
-        or (primary, held.epoch) != (plan.primary, command.epoch)
+        or (primary, appointment.epoch) != (plan.primary, command.epoch)
     ):
         return "epoch.moved: there is no primary, or it has changed; try again"
     if state.site is not None and state.site.handover:
@@ -165,7 +165,7 @@ def _begin(state: ClusterState, command: BeginUpgrade) -> ClusterState | str:
         state.upgrades + 1,
         plan,
         command.id,
-        held.epoch,
+        appointment.epoch,
         current=Current() if isinstance(command, BeginCurrentUpgrade) else None,
     )
     present = replace(state.generation, major=plan.old_major)
@@ -174,16 +174,16 @@ def _begin(state: ClusterState, command: BeginUpgrade) -> ClusterState | str:
 
 
 def _advance(state: ClusterState, upgrade: Upgrade, command: AdvanceUpgrade) -> ClusterState | str:
-    held, plan, built = state.appointment, upgrade.plan, command.converted
-    assert held is not None
+    appointment, plan, built = state.appointment, upgrade.plan, command.converted
+    assert appointment is not None
     after: ClusterState | str
     match upgrade.stage:
         case Stage.PREPARE if not plan.primary:  # the primary site's decision starts the next phase (R30)
             after = state
-        case Stage.PREPARE if state.lease is LeaseStatus.HELD and held.epoch == upgrade.epoch:
+        case Stage.PREPARE if state.lease is LeaseStatus.HELD and appointment.epoch == upgrade.epoch:
             stopping = replace(upgrade, stage=Stage.STOP, deadline_s=command.now_s + plan.max_stop_s)
             after = _busy(state, upgrade.operation) or replace(state, upgrade=stopping)
-        case Stage.STOP if held.ended is not None:
+        case Stage.STOP if appointment.ended is not None:
             after = replace(state, upgrade=replace(upgrade, stage=Stage.CONVERT))
         case Stage.CONVERT if built is not None and generation.stopped_with_primary(state, plan.primary, built.source):
             after = replace(state, upgrade=replace(upgrade, stage=Stage.CARRY, converted=built))

@@ -64,13 +64,13 @@ def _bring_in(state: ClusterState, zone: str) -> ClusterState | str:
 
 def failover_refused(state: ClusterState, candidate: Position, known: Position) -> str | None:
     """Return why `zone_failover` does not accept the loss of the WAL between these positions, or None (R23)."""
-    accepts, held = stored_policy(state.config).zone_failover, state.appointment
-    if accepts is None or held is None or not primary_zone(state):
+    accepts, appointment = stored_policy(state.config).zone_failover, state.appointment
+    if accepts is None or appointment is None or not primary_zone(state):
         return "zone.failover_off: zone_failover is not set, or the primary has no zone"
-    if state.pause is not None or held.unguarded:
+    if state.pause is not None or appointment.unguarded:
         return "cluster.paused: the cluster is paused, or the primary has had no lease deadline since a pause"
     if any(listed.wanted.failsafe for listed in state.sync):
-        return f"failsafe.votes_missing: {held.node} may still accept writes in failsafe mode"
+        return f"failsafe.votes_missing: {appointment.node} may still accept writes in failsafe mode"
     if state.zones.unreviewed is not None:
         return "zone.lost_kept: the WAL of the last zone failover is still kept; see `appliance lost`"
     lacks = data_loss.lacking(state.timelines, known, candidate)

@@ -55,8 +55,8 @@ def _format_spots(logging: Logging, *, is_structured: bool) -> Iterator[Alert]:
         yield _spot(effect, "log_line_prefix has neither %d nor %p", setting)
 
 
-def checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
-    load = present.published.report.load
+def checks(status: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    load = status.snapshot.report.load
     if load is None:
         return
     for spot in load.blind_spots:

@@ -57,10 +57,10 @@ def rank(since_s: float, until_s: float, filters: dict[str, str], output: Format
     return Code.DONE
 
 
-def signal(verb: str, body: Document, manner: RunOptions) -> int:
+def signal(verb: str, body: Document, options: RunOptions) -> int:
     what = f"activity {verb}"
     client = connect()
-    if not (manner.yes or manner.dry_run):
+    if not (options.yes or options.dry_run):
         expect_terminal(what)
         found = _send(client, verb, body, dry_run=True)
         process = found["process"]
@@ -68,9 +68,9 @@ def signal(verb: str, body: Document, manner: RunOptions) -> int:
         action = "Terminate" if verb == "terminate" else "Cancel the statement of"
         confirm(what, escaped(f"{action} {found['message']}{application}?"))
         body = {**body, "member": found["member"], "began": process["began"]}  # exactly what was confirmed
-    result = _send(client, verb, body, dry_run=manner.dry_run)
-    line = f"would {verb} {result['message']}; nothing was changed" if manner.dry_run else f"✓ {result['message']}"
-    emit(result, Table(["PID", "MEMBER"], [[str(body["pid"]), result["member"]]]), manner.output, text=[line])
+    result = _send(client, verb, body, dry_run=options.dry_run)
+    line = f"would {verb} {result['message']}; nothing was changed" if options.dry_run else f"✓ {result['message']}"
+    emit(result, Table(["PID", "MEMBER"], [[str(body["pid"]), result["member"]]]), options.output, text=[line])
     return Code.DONE
 
 
@@ -85,23 +85,23 @@ def selectors(user: str | None, database: str | None, query_id: int | None) -> d
     return {key: str(value) for key, value in given.items() if value is not None}
 
 
-def terminate_selected(body: Document, manner: RunOptions) -> int:
+def terminate_selected(body: Document, options: RunOptions) -> int:
     what = "activity terminate"
     client = connect()
-    if not (manner.yes or manner.dry_run):
+    if not (options.yes or options.dry_run):
         expect_terminal(what)
         found = _send(client, "terminate", body, dry_run=True)
         say(sys.stderr, *_table_of(found["processes"], found["member"]).lines())
         confirm(what, escaped(f"Terminate {found['message']}?"))
         body = {**body, "member": found["member"], "sessions": found["sessions"]}  # exactly what was confirmed
-    result = _send(client, "terminate", body, dry_run=manner.dry_run)
+    result = _send(client, "terminate", body, dry_run=options.dry_run)
     table = _table_of(result["processes"], result["member"])
-    is_incomplete = bool(result["spared"]) and not manner.dry_run
-    if manner.dry_run:
+    is_incomplete = bool(result["spared"]) and not options.dry_run
+    if options.dry_run:
         lines = [*table.lines(), escaped(f"would terminate {result['message']}; nothing was changed")]
     else:
         lines = [escaped(result["message"] if is_incomplete else f"✓ {result['message']}")]
-    emit(result, table, manner.output, text=lines)
+    emit(result, table, options.output, text=lines)
     return Code.FAILED if is_incomplete else Code.DONE
 
 

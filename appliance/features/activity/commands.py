@@ -82,19 +82,19 @@ def show(
 
 @app.command()
 @run_options()
-def cancel(manner: RunOptions, pid: _Pid, member: _Member = None, began: _Began = None, reason: Reason = "") -> int:
+def cancel(options: RunOptions, pid: _Pid, member: _Member = None, began: _Began = None, reason: Reason = "") -> int:
     """Cancel the running statement of a session."""
     from appliance.features.activity import cli
 
     return cli.signal(
-        "cancel", {"pid": pid, "member": named("--member", member), "began": began, "reason": reason}, manner
+        "cancel", {"pid": pid, "member": named("--member", member), "began": began, "reason": reason}, options
     )
 
 
 @app.command()
 @run_options()
 def terminate(
-    manner: RunOptions,
+    options: RunOptions,
     pid: Annotated[
         int | None, typer.Argument(metavar="[PID]", min=1, max=2**31 - 1, help="Process ID of the session.")
     ] = None,
@@ -127,7 +127,7 @@ def terminate(
     if (pid is None) == (not selectors):
         raise CommandError(Code.USAGE, "give either a PID, or at least one of --user, --dbname and --query-id")
     if pid is not None:
-        return cli.signal("terminate", {**body, "pid": pid, "began": began}, manner)
+        return cli.signal("terminate", {**body, "pid": pid, "began": began}, options)
     if began is not None:
         raise CommandError(Code.USAGE, "--began needs a PID")
-    return cli.terminate_selected({**body, **selectors}, manner)
+    return cli.terminate_selected({**body, **selectors}, options)

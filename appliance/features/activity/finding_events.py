@@ -29,12 +29,12 @@ class FindingEvents:
             self._term = snapshot.raft.term
             self._damper = Damper()
         now_s = boottime_s()
-        present = CurrentStatus.at(snapshot, now_s)
-        found = findings(present, self._features)
+        status = CurrentStatus.at(snapshot, now_s)
+        found = findings(status, self._features)
         if any(finding.severity == "stale" for finding in found):
             return
         state = self._cluster.view().state
-        silent = state.members.keys() - present.heard().keys()
+        silent = state.members.keys() - status.heard().keys()
         began, ended = self._damper.observe(found, state.open_findings, silent, now_s, time.time())
         opened = {(each.code, each.member) for each in state.open_findings}
         if len(opened) >= OPEN_LIMIT:

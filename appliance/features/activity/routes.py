@@ -184,15 +184,15 @@ async def queries(
         raise _outside(f"{utc(end_s)} is before the history")
     if member:
         _data_member(dispatcher, member)
-    published = dispatcher.gateway.published()
-    members = {name: each.role is not NodeRole.WITNESS for name, each in sorted(published.state.members.items())}
+    snapshot = dispatcher.gateway.snapshot()
+    members = {name: each.role is not NodeRole.WITNESS for name, each in sorted(snapshot.state.members.items())}
     ask = partial(_ask, dispatcher, limit_s=_RANKING_LIMIT_S)
     selection = Selection(start_s, end_s, member, user, database)
-    return answer(await slow_queries(ask, members, published.policy, selection, limit, is_admin=is_admin))
+    return answer(await slow_queries(ask, members, snapshot.policy, selection, limit, is_admin=is_admin))
 
 
 def _data_members(dispatcher: Dispatcher) -> list[str]:
-    state = dispatcher.gateway.published().state
+    state = dispatcher.gateway.snapshot().state
     names = (name for name, member in state.members.items() if member.role is not NodeRole.WITNESS)
     return sorted(names, key=lambda name: (name != state.leader, name))
 
@@ -216,7 +216,7 @@ async def _ask(dispatcher: Dispatcher, member: str, question: object, kind: type
 
 async def _ask_history(dispatcher: Dispatcher, at_s: float, limit_s: float) -> dict[str, Past]:
     """Return the history of each member that answers."""
-    names = sorted(dispatcher.gateway.published().state.members)
+    names = sorted(dispatcher.gateway.snapshot().state.members)
     answers = await asyncio.gather(*(_ask(dispatcher, name, AskPastActivity(at_s), Past, limit_s) for name in names))
     return {name: each for name, each in zip(names, answers, strict=True) if isinstance(each, Past)}
 
@@ -238,7 +238,7 @@ async def _past(dispatcher: Dispatcher, at_s: float, member: str, *, is_admin: b
     now_s = time.time()
     if at_s > now_s + 1:
         raise _outside(f"{utc(at_s)} is in the future")
-    state = dispatcher.gateway.published().state
+    state = dispatcher.gateway.snapshot().state
     answered = await _ask_history(dispatcher, at_s, _ASK_LIMIT_S)
     starts = [each.first_s for each in answered.values() if each.first_s is not None]
     if not starts:
@@ -297,19 +297,23 @@ def _findings_at(events: Iterable[Event], at_s: float) -> Iterator[Finding]:
 
 
 @router.post("/cancel", response_model=None, responses=_SIGNALLED)
-async def cancel(asked: Submitted, body: SignalBody) -> JSONResponse:
+async def cancel(submission: Submitted, body: SignalBody) -> JSONResponse:
     """Cancel the running statement of a session."""
-    order = Order(asked.requester.name, body.reason, wall_time())
-    return await _signal(asked, body.member, Signal(body.pid, False, body.began, asked.dry_run, order, asked.id))
+    order = Order(submission.requester.name, body.reason, wall_time())
+    return await _signal(
+        submission, body.member, Signal(body.pid, False, body.began, submission.dry_run, order, submission.id)
+    )
 
 
 @router.post("/terminate", response_model=None, responses=_SIGNALLED)
-async def terminate(asked: Submitted, body: TerminateBody) -> JSONResponse:
+async def terminate(submission: Submitted, body: TerminateBody) -> JSONResponse:
     """Terminate a session, or those of a role, a database or a query ID. Their transactions are rolled back."""
-    order = Order(asked.requester.name, body.reason, wall_time())
+    order = Order(submission.requester.name, body.reason, wall_time())
     selects = bool(body.user or body.database or body.query_id)
     if body.pid is not None and not selects and body.sessions is None:
-        return await _signal(asked, body.member, Signal(body.pid, True, body.began, asked.dry_run, order, asked.id))
+        return await _signal(
+            submission, body.member, Signal(body.pid, True, body.began, submission.dry_run, order, submission.id)
+        )
     if body.pid is not None or body.began is not None or not selects:
         detail = "give either pid (and began), or at least one of user, database and query_id (and sessions)"
         raise ProblemError(problem(422, "request.invalid", detail))
@@ -318,16 +322,16 @@ async def terminate(asked: Submitted, body: TerminateBody) -> JSONResponse:
         database=body.database or "",
         query_id=body.query_id or "",
         sessions=body.sessions,
-        dry_run=asked.dry_run,
+        dry_run=submission.dry_run,
         order=order,
-        request_id=asked.id,
+        request_id=submission.id,
     )
-    return await _signal(asked, body.member, question)
+    return await _signal(submission, body.member, question)
 
 
-async def _signal(asked: Submission, named: str, question: Signal | TerminateSelected) -> JSONResponse:
-    dispatcher = asked.dispatcher
-    member = named or dispatcher.gateway.published().state.leader
+async def _signal(submission: Submission, named: str, question: Signal | TerminateSelected) -> JSONResponse:
+    dispatcher = submission.dispatcher
+    member = named or dispatcher.gateway.snapshot().state.leader
     if not member:
         raise ProblemError(problem(409, "cluster.no_primary", "there is no primary", hint="name a member"))
     _data_member(dispatcher, member)
@@ -336,7 +340,7 @@ async def _signal(asked: Submission, named: str, question: Signal | TerminateSel
     try:
         result: Signalled = from_json(Signalled, json.loads(sent.result()))
     except (ReplicaError, ValueError) as error:
-        if asked.dry_run or isinstance(error, PeerUnreachable | ValueError):
+        if submission.dry_run or isinstance(error, PeerUnreachable | ValueError):
             result = Signalled(
                 "activity.unavailable", f"{member} does not answer, or runs a release without this request"
             )

@@ -86,7 +86,7 @@ class ActivityService(Service):
 
     def observe(self, snapshot: NodeSnapshot) -> None:
         # A server that the control loop cannot query has findings of its own.
-        is_expected = self._is_sampled(snapshot) and snapshot.seen.instance is not None
+        is_expected = self._is_sampled(snapshot) and snapshot.observation.instance is not None
         self._expected_since_s = min(self._expected_since_s, boottime_s()) if is_expected else math.inf
         self._follow_primary(snapshot)
 

@@ -14,20 +14,20 @@ from appliance.status.snapshot import SAMPLES_KEPT, Blocker, Finding
 _NONE = (0,) * len(WAITS)
 
 
-def activity_findings(present: CurrentStatus) -> Iterator[Finding]:
-    loads = {name: seen.report.load for name, seen in sorted(present.heard().items()) if seen.report.load is not None}
+def activity_findings(status: CurrentStatus) -> Iterator[Finding]:
+    loads = {name: seen.report.load for name, seen in sorted(status.heard().items()) if seen.report.load is not None}
     for name, load in loads.items():
         yield from (_finding(name, alert) for alert in load.alerts)
     # Until a primary reports again, the standbys stand in for it. A new one first reports as a standby.
-    primary = present.state.primary or ""
+    primary = status.state.primary or ""
     sources = [loads[primary]] if primary in loads else loads.values()
     remembered = max((load.remembered for load in sources), key=len, default=())
     reported = {(alert.code, alert.message) for load in loads.values() for alert in load.alerts}
     yield from (_finding(primary, alert) for alert in remembered if (alert.code, alert.message) not in reported)
 
 
-def activity_notices(present: CurrentStatus) -> Iterator[Finding]:
-    for name, seen in sorted(present.heard().items()):
+def activity_notices(status: CurrentStatus) -> Iterator[Finding]:
+    for name, seen in sorted(status.heard().items()):
         for alert in () if seen.report.load is None else seen.report.load.notices:
             yield Finding(alert.code, "advice", name, f"{name}: {alert.message}", alert.hint, application=True)
 
@@ -39,11 +39,11 @@ def _finding(member: str, alert: Alert) -> Finding:
     return Finding(alert.code, severity, member, message, alert.hint, application=True, terminate=blocker)
 
 
-def exemption_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
-    exempted = exempting.listed(present.policy.activity)
-    if not exempted or not present.policy.activity.enabled:
+def exemption_checks(status: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    exempted = exempting.listed(status.policy.activity)
+    if not exempted or not status.policy.activity.enabled:
         return
-    seen = present.heard().get(present.state.primary or "")
+    seen = status.heard().get(status.state.primary or "")
     load = None if seen is None else seen.report.load
     unmatched = [each for each in exempted if load is not None and each in load.unmatched_exemptions]
     detail = f"exempt from the application's findings: {', '.join(exempted)}"
@@ -53,8 +53,8 @@ def exemption_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, s
     yield "activity.exemptions", not unmatched, detail, hint
 
 
-def metrics(page: Page, present: CurrentStatus) -> None:
-    load = present.published.report.load
+def metrics(page: Page, status: CurrentStatus) -> None:
+    load = status.snapshot.report.load
     if load is None:
         return
     sessions = dict(zip(WAITS, load.sessions or _NONE, strict=False))
@@ -70,8 +70,8 @@ def metrics(page: Page, present: CurrentStatus) -> None:
     page.gauge("appliance_sequence_used_ratio", "Highest used share of the range of any sequence.", load.sequence_used)
 
 
-def panel(present: CurrentStatus) -> ActivityPanel:
-    known = present.published.recent.samples
+def panel(status: CurrentStatus) -> ActivityPanel:
+    known = status.snapshot.recent.samples
     missing = SAMPLES_KEPT - len(known)
     sampled = [None if each.sessions is None else each.sessions or _NONE for each in known]
     values = (*[None] * missing, *sampled)
@@ -81,14 +81,14 @@ def panel(present: CurrentStatus) -> ActivityPanel:
         if sample.leader and leader and sample.leader != leader:
             changes.append(LeaderChange(index, sample.leader))
         leader = sample.leader or leader
-    heard = present.heard()
+    heard = status.heard()
     loads = {name: seen.report.load for name, seen in heard.items() if seen.report.load is not None}
-    load = loads.get(present.state.leader or "")
+    load = loads.get(status.state.leader or "")
     blockers = list[str]()
-    for name in sorted(loads, key=lambda name: (name != present.state.leader, name)):
+    for name in sorted(loads, key=lambda name: (name != status.state.leader, name)):
         blockers += (line if line.lstrip().startswith("└") else f"{name}: {line}" for line in loads[name].blockers)
     return ActivityPanel(
-        member=present.state.leader or "",
+        member=status.state.leader or "",
         waits=WAITS,
         now=None if load is None else load.sessions or _NONE,
         values=values,

@@ -15,19 +15,19 @@ Accept = Annotated[
 
 @app.callback(invoke_without_command=True)
 @run_options("10min")
-def adopt(manner: RunOptions, context: typer.Context, accept: Accept = None) -> int:
+def adopt(options: RunOptions, context: typer.Context, accept: Accept = None) -> int:
     """Take over a server, or a Patroni or repmgr cluster.
 
     Run `adopt plan` on each host and start the nodes. `adopt --dry-run` then shows the checks and every setting. Run
     `adopt release` on each host, and `adopt` once to restart the servers. No data is copied, and writes stop once.
     """
     if context.invoked_subcommand is not None:
-        if accept or manner.yes or manner.dry_run:
+        if accept or options.yes or options.dry_run:
             raise typer.BadParameter(f"put the options after `{context.invoked_subcommand}`")
         return 0
     from appliance.features.adopt.cli import steps
 
-    return steps.adopt(accept or (), manner)
+    return steps.adopt(accept or (), options)
 
 
 @app.command()

@@ -22,9 +22,11 @@ class AdoptionBody(Body):
 
 
 @router.post("/adoption", response_model=None, responses=RECORDED)
-async def adopt(asked: Submitted, body: AdoptionBody) -> JSONResponse:
+async def adopt(submission: Submitted, body: AdoptionBody) -> JSONResponse:
     """Record one step of an adoption. `appliance adopt` uses this route, and does the work on each host itself."""
     if unknown := sorted(set(body.accept) - set(ACCEPTABLE)):
         detail = f"accept: {unknown[0]!r} cannot be accepted; valid codes: {', '.join(ACCEPTABLE)}"
         raise ProblemError(problem(422, "request.invalid", detail))
-    return await record(asked, AdoptRequest(body.step, body.member, frozenset(body.accept)), "", "the step is recorded")
+    return await record(
+        submission, AdoptRequest(body.step, body.member, frozenset(body.accept)), "", "the step is recorded"
+    )

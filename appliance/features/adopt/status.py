@@ -7,28 +7,26 @@ from appliance.status.current import CurrentStatus
 from appliance.status.snapshot import Finding
 
 
-def adoption_notices(present: CurrentStatus) -> Iterator[Finding]:
-    if present.state.adoption is not None and present.state.adoption.phase is AdoptionPhase.ADOPTED:
+def adoption_notices(status: CurrentStatus) -> Iterator[Finding]:
+    if status.state.adoption is not None and status.state.adoption.phase is AdoptionPhase.ADOPTED:
         hint = "run `appliance adopt finish` once you no longer need `appliance adopt undo`"
         yield Finding("adopt.unfinished", "advice", "", "the way back to the old manager is still kept", hint)
 
 
-def adoption_findings(present: CurrentStatus) -> tuple[Finding] | None:
-    return (found,) if (found := _finding(present)) else None
+def adoption_findings(status: CurrentStatus) -> tuple[Finding] | None:
+    return (found,) if (found := _finding(status)) else None
 
 
-def _finding(present: CurrentStatus) -> Finding | None:
+def _finding(status: CurrentStatus) -> Finding | None:
     """Return the finding that takes the place of those about the primary; None once the cluster manages it."""
-    state, adoption = present.state, present.state.adoption
+    state, adoption = status.state, status.state.adoption
     if adoption is not None and adoption.phase is AdoptionPhase.UNDONE:
         message = "the adoption is being undone, and the appliance no longer fails over"
         return Finding("adopt.undone", "critical", "", message, "run `appliance adopt undo` on each remaining host")
     if state.initialised:
         return None
     if adoption is None:
-        watching = sorted(
-            name for name, seen in present.heard().items() if seen.report.adoption and seen.report.running
-        )
+        watching = sorted(name for name, seen in status.heard().items() if seen.report.adoption and seen.report.running)
         message = f"the running servers on {', '.join(watching)} are only watched, and have not been adopted"
         return (
             Finding("adopt.watching", "critical", "", message, "run `appliance adopt --dry-run`") if watching else None

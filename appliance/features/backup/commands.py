@@ -31,7 +31,7 @@ _Member = Annotated[
 @app.command()
 @run_options("24h", wait=Wait, asks=False)
 def now(
-    manner: RunOptions,
+    options: RunOptions,
     full: Annotated[bool, typer.Option("--full", help="Copy all files, not only the changed ones.")] = False,
     repo: Repo = 1,
     reason: Reason = "",
@@ -40,7 +40,7 @@ def now(
 
     The backup is incremental unless --full is given or no full backup exists. Expired backups are removed afterwards.
     """
-    return _without_question("backup", "/api/v1/backups", {"full": full, "reason": reason, **repository(repo)}, manner)
+    return _without_question("backup", "/api/v1/backups", {"full": full, "reason": reason, **repository(repo)}, options)
 
 
 @app.command("list")
@@ -65,19 +65,19 @@ def check(output: Output = Format.TABLE) -> None:
 
 @app.command()
 @run_options("24h", wait=Wait, asks=False)
-def drill(manner: RunOptions, repo: Repo = 1, reason: Reason = "") -> int:
+def drill(options: RunOptions, repo: Repo = 1, reason: Reason = "") -> int:
     """Prove that the newest sound backup can be restored.
 
     A standby restores it beside its data directory, replays the archived WAL, runs pg_amcheck and removes the copy. The
     cluster is not affected. The result includes the measured restore time.
     """
-    return _without_question("drill", "/api/v1/drills", {"reason": reason, **repository(repo)}, manner)
+    return _without_question("drill", "/api/v1/drills", {"reason": reason, **repository(repo)}, options)
 
 
 @app.command()
 @run_options("24h", wait=Wait)
 def expire(
-    manner: RunOptions,
+    options: RunOptions,
     label: Annotated[
         str | None, typer.Argument(metavar="LABEL", help="Remove this backup and those that build on it.")
     ] = None,
@@ -89,23 +89,23 @@ def expire(
     Without LABEL, it removes those that backup.keep no longer needs. It first shows what can no longer be restored,
     and verifies the backup that takes over. The last sound backup is never removed.
     """
-    return _by_label("expire", label, repo, reason, "Delete these backups?", manner)
+    return _by_label("expire", label, repo, reason, "Delete these backups?", options)
 
 
 @app.command()
 @run_options("24h", wait=Wait, asks=False)
-def verify(manner: RunOptions, repo: Repo = 1, reason: Reason = "") -> int:
+def verify(options: RunOptions, repo: Repo = 1, reason: Reason = "") -> int:
     """Check the checksums of all backups and archived WAL.
 
     Any damage or gap gives exit code 1. The setting backup.verify runs this on a schedule.
     """
-    return _without_question("backup verify", "/api/v1/backups/verify", {"reason": reason, **repository(repo)}, manner)
+    return _without_question("backup verify", "/api/v1/backups/verify", {"reason": reason, **repository(repo)}, options)
 
 
 @app.command()
 @run_options("24h", wait=Wait)
 def pin(
-    manner: RunOptions,
+    options: RunOptions,
     label: Annotated[str, typer.Argument(metavar="LABEL", help="Keep this backup.")],
     repo: Repo = 1,
     reason: Reason = "",
@@ -114,13 +114,13 @@ def pin(
 
     The backups that it builds on and all later WAL stay too, so the repository grows until you unpin it.
     """
-    return _by_label("pin", label, repo, reason, "Pin this backup?", manner)
+    return _by_label("pin", label, repo, reason, "Pin this backup?", options)
 
 
 @app.command()
 @run_options("24h", wait=Wait)
 def unpin(
-    manner: RunOptions,
+    options: RunOptions,
     label: Annotated[str, typer.Argument(metavar="LABEL", help="Let this backup expire.")],
     repo: Repo = 1,
     reason: Reason = "",
@@ -129,13 +129,13 @@ def unpin(
 
     It first shows what can no longer be restored after the next expiry.
     """
-    return _by_label("unpin", label, repo, reason, "Let this backup expire?", manner)
+    return _by_label("unpin", label, repo, reason, "Let this backup expire?", options)
 
 
 @app.command()
 @run_options("24h", asks=False)
 def find(
-    manner: RunOptions,
+    options: RunOptions,
     since: Annotated[str, typer.Option(metavar="TIME", help="Start at this time, or this long ago.")] = "1h",
     until: Annotated[str, typer.Option(metavar="TIME", help="End at this time, or this long ago. Default: now.")] = "",
     min_rows: Annotated[
@@ -156,13 +156,13 @@ def find(
         "until": cli.ago(seconds_ago("--until", until)) if until else None,
     }
     body = {**period, "min_rows": min_rows, "member": named("--member", member), "repo": repo}
-    cli.find(body, manner)
+    cli.find(body, options)
 
 
 @app.command()
 @run_options("24h", wait=Wait, asks=False)
 def extract(
-    manner: RunOptions,
+    options: RunOptions,
     database: Annotated[
         str, typer.Option("--dbname", "--database", "-d", metavar="NAME", help="Read from this database.")
     ],
@@ -196,7 +196,7 @@ def extract(
 
     if (file is None) == (into is None):
         raise CommandError(Code.USAGE, "name exactly one destination: --file or --into")
-    if file is not None and not manner.wait:
+    if file is not None and not options.wait:
         raise CommandError(Code.USAGE, "--file waits for the dump; omit --no-wait")
     body = {
         "target": target_of(to, to_lsn, to_name, timeline, backup, latest=latest),
@@ -208,13 +208,13 @@ def extract(
         "repo": repo,
         "reason": reason,
     }
-    return cli.extract(body, file, manner)
+    return cli.extract(body, file, options)
 
 
 @app.command("open")
 @run_options("24h", wait=Wait, asks=False)
 def open_copy(
-    manner: RunOptions,
+    options: RunOptions,
     to: To = "",
     to_lsn: ToLsn = "",
     to_name: ToName = "",
@@ -246,37 +246,37 @@ def open_copy(
         "repo": repo,
         "reason": reason,
     }
-    return cli.open_copy(body, manner)
+    return cli.open_copy(body, options)
 
 
 @app.command()
 @run_options(asks=False)
-def close(manner: RunOptions, reason: Reason = "") -> None:
+def close(options: RunOptions, reason: Reason = "") -> None:
     """Close the open copy, and free its disk space."""
     from appliance.features.backup.recovery import cli
 
-    cli.close({"reason": reason}, manner)
+    cli.close({"reason": reason}, options)
 
 
-def _without_question(what: str, path: str, body: dict[str, object], manner: RunOptions) -> int:
+def _without_question(what: str, path: str, body: dict[str, object], options: RunOptions) -> int:
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
-    return carry_out(ChangeRequest(what, path, body, ""), manner)
+    return carry_out(ChangeRequest(what, path, body, ""), options)
 
 
-def _by_label(verb: str, label: str | None, repo: int, reason: str, question: str, manner: RunOptions) -> int:
+def _by_label(verb: str, label: str | None, repo: int, reason: str, question: str, options: RunOptions) -> int:
     from appliance.cli.client.api import REPOSITORY_LIMIT_S
     from appliance.cli.handlers.operation import ChangeRequest, carry_out
 
     if label is not None and not label.strip():
         raise CommandError(Code.USAGE, "LABEL is blank; see `appliance backup list`")
     path, body = f"/api/v1/backups/{verb}", {"label": label, "reason": reason, **repository(repo)}
-    return carry_out(ChangeRequest(f"backup {verb}", path, body, question, limit_s=REPOSITORY_LIMIT_S), manner)
+    return carry_out(ChangeRequest(f"backup {verb}", path, body, question, limit_s=REPOSITORY_LIMIT_S), options)
 
 
 @run_options("24h", wait=Wait)
 def restore(
-    manner: RunOptions,
+    options: RunOptions,
     to: To = "",
     to_lsn: ToLsn = "",
     to_name: ToName = "",
@@ -335,4 +335,4 @@ def restore(
         limit_s=REPOSITORY_LIMIT_S,
         is_risky=True,
     )
-    return carry_out(change, manner)
+    return carry_out(change, options)

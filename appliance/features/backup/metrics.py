@@ -6,8 +6,8 @@ from appliance.features.backup.status import backup_view
 from appliance.status.current import CurrentStatus
 
 
-def backup_metrics(page: Page, present: CurrentStatus) -> None:
-    view = backup_view(present)
+def backup_metrics(page: Page, status: CurrentStatus) -> None:
+    view = backup_view(status)
     page.gauge("appliance_backup_enabled", "1 if backups are enabled.", view is not None)
     if view is None:
         return
@@ -30,7 +30,7 @@ def backup_metrics(page: Page, present: CurrentStatus) -> None:
         page.gauge(f"appliance_backup_last_{name}_failed", f"1 if the last {name} failed.", failed)
     page.gauge("appliance_archive_lag_bytes", "WAL that is not archived yet.", view.archive_lag_bytes)
     page.gauge("appliance_archive_gaps", "Gaps in the WAL archive since the oldest backup.", len(view.gaps))
-    catalog = present.state.backups.catalog
+    catalog = status.state.backups.catalog
     open_gap = catalog is not None and catalog.open_gap is not None
     page.gauge("appliance_archive_open_gap", "1 if no backup was taken after the last gap.", open_gap)
     if (second := view.second) is not None:

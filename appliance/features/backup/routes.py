@@ -135,10 +135,10 @@ class RestoreBody(RepositoryBody):
 
 
 @router.post("/backups/find", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
-async def find(asked: Submitted, body: FindBody = FindBody()) -> JSONResponse:
+async def find(submission: Submitted, body: FindBody = FindBody()) -> JSONResponse:
     """Search the archived WAL for transactions that dropped, truncated or changed much."""
     since_s = body.since.timestamp() if body.since else time.time() - 3600
-    if body.until and body.until.timestamp() <= max(0.0, since_s) and not asked.dispatcher.knows(asked.id):
+    if body.until and body.until.timestamp() <= max(0.0, since_s) and not submission.dispatcher.knows(submission.id):
         raise ProblemError(
             problem(422, "request.invalid", "until: must be later than since, which defaults to one hour ago")
         )
@@ -146,31 +146,31 @@ async def find(asked: Submitted, body: FindBody = FindBody()) -> JSONResponse:
         since_s=since_s, until_s=body.until.timestamp() if body.until else 0.0, least_rows=body.min_rows
     )
     return await begin_operation(
-        asked.as_given(body), FindRequest(selection, second=body.second, member=body.member), body.reason
+        submission.as_given(body), FindRequest(selection, second=body.second, member=body.member), body.reason
     )
 
 
 @router.post("/backups/open", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
-async def open_copy(asked: Submitted, body: OpenBody) -> JSONResponse:
+async def open_copy(submission: Submitted, body: OpenBody) -> JSONResponse:
     """Open a read-only copy beside a member. `GET /api/v1/backups` then lists it in `artifacts`."""
     keep_s = parse_duration_s("keep", body.keep, _LONGEST_KEEP_S)
     selection = Selection(body.database or "", keep_s=keep_s, allow_damage=body.allow_damage)
     request = OpenRequest(selection, body.target.value(), body.second, body.member)
-    return await begin_operation(asked, request, body.reason)
+    return await begin_operation(submission, request, body.reason)
 
 
 @router.post("/backups/extract", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
-async def extract(asked: Submitted, body: ExtractBody) -> JSONResponse:
+async def extract(submission: Submitted, body: ExtractBody) -> JSONResponse:
     """Dump tables or a database as of an earlier moment, for a download or into a new database."""
     selection = Selection(body.database, body.tables, body.into or "", keep_s=_DAY_S, allow_damage=body.allow_damage)
     request = ExtractRequest(selection, body.target.value(), body.second, body.member)
-    return await begin_operation(asked, request, body.reason)
+    return await begin_operation(submission, request, body.reason)
 
 
 @router.post("/backups/close", response_model=None, responses=RECORDED, dependencies=[TOKEN])
-async def close(asked: Submitted, body: CloseBody = CloseBody()) -> JSONResponse:
+async def close(submission: Submitted, body: CloseBody = CloseBody()) -> JSONResponse:
     """Close the open copy."""
-    return await record(asked, CloseRequest(), body.reason, "the copy is closed; its member is removing the files")
+    return await record(submission, CloseRequest(), body.reason, "the copy is closed; its member is removing the files")
 
 
 @router.get("/backups/results/{operation}", response_model=None, responses=_FILE, dependencies=[TOKEN])
@@ -184,7 +184,7 @@ async def download_result(
     """Download the result of a find or an extract. `artifacts` in `GET /api/v1/backups` has its SHA-256."""
     if not admin:
         raise ProblemError(problem(403, "access.right", f"restored data need the scope {Right.ADMIN}"))
-    artifacts = (each for each in dispatcher.gateway.published().state.backups.artifacts if each.operation == operation)
+    artifacts = (each for each in dispatcher.gateway.snapshot().state.backups.artifacts if each.operation == operation)
     files = [(each.member, kept.size_bytes) for each in artifacts for kept in each.files if kept.name == file]
     if not files:
         raise ProblemError(problem(404, "backup.not_open", f"operation {operation} keeps no {file}"))
@@ -204,15 +204,15 @@ async def download_result(
 
 
 @router.delete("/backups/results/{operation}", response_model=None, responses=RECORDED, dependencies=[TOKEN])
-async def remove_result(operation: str, asked: Submitted) -> JSONResponse:
+async def remove_result(operation: str, submission: Submitted) -> JSONResponse:
     """Remove the result of a find or an extract before it expires."""
-    return await record(asked, CloseRequest(operation), "", "the member is removing the result")
+    return await record(submission, CloseRequest(operation), "", "the member is removing the result")
 
 
 @router.get("/backups", response_model=BackupView, responses=_DISABLED, dependencies=[Depends(fresh_enough)])
 async def backups(dispatcher: AtDesk) -> JSONResponse:
     """Get the backups, the recovery windows and the last drill, as of the last listing of the repository."""
-    view = backup_view(CurrentStatus.at(dispatcher.gateway.published(), dispatcher.gateway.now_s()))
+    view = backup_view(CurrentStatus.at(dispatcher.gateway.snapshot(), dispatcher.gateway.now_s()))
     if view is None:
         hint = "run `appliance config set backup.enabled=true`"
         raise ProblemError(problem(409, "backup.disabled", "backups are not enabled", hint=hint))
@@ -220,58 +220,60 @@ async def backups(dispatcher: AtDesk) -> JSONResponse:
 
 
 @router.post("/backups", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
-async def back_up(asked: Submitted, body: BackupBody = BackupBody()) -> JSONResponse:
+async def back_up(submission: Submitted, body: BackupBody = BackupBody()) -> JSONResponse:
     """Take a backup now."""
-    return await begin_operation(asked, BackupRequest(body.full, body.second), body.reason)
+    return await begin_operation(submission, BackupRequest(body.full, body.second), body.reason)
 
 
 @router.post("/backups/check", response_model=None, responses=_CHECKED, dependencies=[TOKEN])
-async def check(asked: Submitted) -> JSONResponse:
+async def check(submission: Submitted) -> JSONResponse:
     """Test every member's access to the repository, archive a WAL segment, and list the repository again."""
-    request = replace(asked.for_(CheckRequest()), dry_run=True)
-    return answer(DryRun("all checks passed", (await accepted(asked.dispatcher, request)).checks))
+    request = replace(submission.for_(CheckRequest()), dry_run=True)
+    return answer(DryRun("all checks passed", (await accepted(submission.dispatcher, request)).checks))
 
 
 @router.post("/backups/expire", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
-async def expire(asked: Submitted, body: ExpireBody = ExpireBody()) -> JSONResponse:
+async def expire(submission: Submitted, body: ExpireBody = ExpireBody()) -> JSONResponse:
     """Remove backups and their WAL. A dry run names what can no longer be restored."""
-    return await begin_operation(asked, ExpireRequest(body.label or "", body.second), body.reason)
+    return await begin_operation(submission, ExpireRequest(body.label or "", body.second), body.reason)
 
 
 @router.post("/backups/verify", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
-async def verify_backups(asked: Submitted, body: VerifyBody = VerifyBody()) -> JSONResponse:
+async def verify_backups(submission: Submitted, body: VerifyBody = VerifyBody()) -> JSONResponse:
     """Check every stored backup file and WAL segment against its checksum."""
-    return await begin_operation(asked, VerifyRequest(body.second), body.reason)
+    return await begin_operation(submission, VerifyRequest(body.second), body.reason)
 
 
 @router.post("/backups/pin", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
-async def pin(asked: Submitted, body: PinBody) -> JSONResponse:
+async def pin(submission: Submitted, body: PinBody) -> JSONResponse:
     """Keep a backup, and all later WAL, past the retention."""
-    return await begin_operation(asked, PinRequest(body.label, body.second), body.reason)
+    return await begin_operation(submission, PinRequest(body.label, body.second), body.reason)
 
 
 @router.post("/backups/unpin", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
-async def unpin(asked: Submitted, body: PinBody) -> JSONResponse:
+async def unpin(submission: Submitted, body: PinBody) -> JSONResponse:
     """Let a pinned backup expire. A dry run names what can then no longer be restored."""
-    return await begin_operation(asked, UnpinRequest(body.label, body.second), body.reason)
+    return await begin_operation(submission, UnpinRequest(body.label, body.second), body.reason)
 
 
 @router.post("/drills", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
-async def drill(asked: Submitted, body: DrillBody = DrillBody()) -> JSONResponse:
+async def drill(submission: Submitted, body: DrillBody = DrillBody()) -> JSONResponse:
     """Restore the newest backup on a standby's host, check it with pg_amcheck, and remove it."""
-    return await begin_operation(asked, DrillRequest(body.second), body.reason)
+    return await begin_operation(submission, DrillRequest(body.second), body.reason)
 
 
 @router.post("/restores", status_code=202, response_model=None, responses=BEGUN, dependencies=[TOKEN])
-async def restore(asked: Submitted, body: RestoreBody) -> JSONResponse:
+async def restore(submission: Submitted, body: RestoreBody) -> JSONResponse:
     """Restore the whole cluster to an earlier point. Later commits are given up."""
     if (body.target is None) != bool(body.from_open) or (body.from_open and (body.member or body.delta or body.second)):
         raise ProblemError(
             problem(422, "request.invalid", "give either target, or from_open without member, delta and repo")
         )
     target = body.target.value() if body.target else Target()
-    wish = RestoreRequest(target, body.member, body.delta, None, body.allow_damage, body.allow_data_loss, body.second)
+    request = RestoreRequest(
+        target, body.member, body.delta, None, body.allow_damage, body.allow_data_loss, body.second
+    )
     if body.from_open:
-        asked, copy = asked.as_given(body), asked.dispatcher.gateway.published().state.backups.open_copy
-        wish = replace(wish, member=copy.member if copy else "", from_open=body.from_open)
-    return await begin_operation(asked, wish, body.reason)
+        submission, copy = submission.as_given(body), submission.dispatcher.gateway.snapshot().state.backups.open_copy
+        request = replace(request, member=copy.member if copy else "", from_open=body.from_open)
+    return await begin_operation(submission, request, body.reason)

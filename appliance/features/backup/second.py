@@ -5,12 +5,12 @@ from appliance.frozen import replace
 from appliance.status.snapshot import NodeSnapshot
 
 
-def of_repository(shown: NodeSnapshot, *, second: bool) -> NodeSnapshot:
+def of_repository(snapshot: NodeSnapshot, *, second: bool) -> NodeSnapshot:
     """Return the snapshot as it would be if the chosen repository were the only one."""
     if not second:
-        return shown
-    backups, policy = shown.state.backups, shown.policy.backup
+        return snapshot
+    backups, policy = snapshot.state.backups, snapshot.policy.backup
     retired = tuple(replace(old, name=old.name + SECOND_SUFFIX) for old in backups.retired)
     own = replace(policy, enabled=backups.second is not None, keep_days=policy.second_keep_days)
-    state = replace(shown.state, backups=replace(backups.of(second=True), retired=retired))
-    return replace(shown, state=state, policy=replace(shown.policy, backup=own))
+    state = replace(snapshot.state, backups=replace(backups.of(second=True), retired=retired))
+    return replace(snapshot, state=state, policy=replace(snapshot.policy, backup=own))

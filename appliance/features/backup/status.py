@@ -27,27 +27,27 @@ _OLD_DRILL_S = 31 * 86400.0
 _EMPTY = Catalog(0, 0.0)
 
 
-def _second(present: CurrentStatus) -> CurrentStatus:
-    return replace(present, published=of_repository(present.published, second=True))
+def _second(status: CurrentStatus) -> CurrentStatus:
+    return replace(status, snapshot=of_repository(status.snapshot, second=True))
 
 
-def _second_view(present: CurrentStatus) -> BackupView | None:
-    if present.state.backups.second is None or (view := backup_view(_second(present))) is None:
+def _second_view(status: CurrentStatus) -> BackupView | None:
+    if status.state.backups.second is None or (view := backup_view(_second(status))) is None:
         return None
-    own = view if present.state.backups.task_in_second else replace(view, running=None, progress="")
+    own = view if status.state.backups.task_in_second else replace(view, running=None, progress="")
     return replace(own, archive_lag_bytes=None)
 
 
-def backup_view(present: CurrentStatus) -> BackupView | None:
+def backup_view(status: CurrentStatus) -> BackupView | None:
     """Return None if backups are not enabled."""
-    policy, backups, now_s = present.policy.backup, present.state.backups, present.published.wall_time
+    policy, backups, now_s = status.policy.backup, status.state.backups, status.snapshot.wall_time
     if not policy.enabled:
         return None
-    catalog, running = backups.catalog or _EMPTY, present.state.running_task()
-    primary = primary_report(present.state, present.heard())
+    catalog, running = backups.catalog or _EMPTY, status.state.running_task()
+    primary = primary_report(status.state, status.heard())
     worker = None
     if running is not None and running.task is not None:
-        worker = present.report(running.task.member or present.state.primary or "")
+        worker = status.report(running.task.member or status.state.primary or "")
     due = (schedule.next_s(now_s) for schedule in (policy.full, policy.incremental))
     return BackupView(
         stanza=backups.stanza,
@@ -63,26 +63,26 @@ def backup_view(present: CurrentStatus) -> BackupView | None:
         next_drill_s=policy.drill.next_s(now_s),
         running=running,
         pinned=backups.pinned,
-        artifacts=_listed(each for each in backups.artifacts if each.expires_s > now_s and present.report(each.member)),
-        second=_second_view(present),
+        artifacts=_listed(each for each in backups.artifacts if each.expires_s > now_s and status.report(each.member)),
+        second=_second_view(status),
         last_verify=backups.last_verify,
         progress=worker.report.progress if worker is not None else "",
         damage=tuple(d for d in backups.damage if d.kind == "wal" or any(b.label == d.name for b in catalog.backups)),
     )
 
 
-def backup_findings(present: CurrentStatus) -> Iterator[Finding]:
+def backup_findings(status: CurrentStatus) -> Iterator[Finding]:
     """Report what endangers a restore. Problems with the repository itself are alerts of the members."""
-    state, backups = present.state, present.state.backups
-    if not present.policy.backup.enabled or not state.initialised or state.standby_leader is not None:
+    state, backups = status.state, status.state.backups
+    if not status.policy.backup.enabled or not state.initialised or state.standby_leader is not None:
         return
-    primary = primary_report(state, present.heard())
-    if primary is not None and "archive_mode" in primary.pending and not archiving_primary(state, present.heard()):
+    primary = primary_report(state, status.heard())
+    if primary is not None and "archive_mode" in primary.pending and not archiving_primary(state, status.heard()):
         message = "backups are enabled, but the primary must be restarted before it archives WAL"
         yield Finding("backup.not_archiving", "degraded", "", message, "run `appliance restart --pending --rolling`")
     else:
-        yield from _catalog_findings(present)
-    for each in backup_findings(_second(present)) if backups.second is not None else ():
+        yield from _catalog_findings(status)
+    for each in backup_findings(_second(status)) if backups.second is not None else ():
         if each.code != "backup.not_archiving":
             yield Finding(each.code, "degraded", "", f"second repository: {each.message}", for_second(each.hint))
     if damage := unreplaced((backups.catalog or _EMPTY).backups, backups.damage):
@@ -102,8 +102,8 @@ def backup_findings(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("backup.drill_failed", "degraded", "", message, hint)
 
 
-def _catalog_findings(present: CurrentStatus) -> Iterator[Finding]:
-    catalog, running = present.state.backups.catalog, present.state.running_task()
+def _catalog_findings(status: CurrentStatus) -> Iterator[Finding]:
+    catalog, running = status.state.backups.catalog, status.state.running_task()
     taking = running is not None and running.kind is OperationKind.BACKUP
     hint = "a backup is in progress" if taking else "a backup starts automatically; see `appliance backup check`"
     if catalog is None:
@@ -115,22 +115,22 @@ def _catalog_findings(present: CurrentStatus) -> Iterator[Finding]:
             f"WAL from {format_lsn(gap.start_lsn)} to {format_lsn(gap.end_lsn)} is missing from the repository, so"
             f" nothing after {utc(catalog.windows[-1].end_s)} can be restored"
         )
-        for damage in [each for each in present.state.backups.damage if each.kind == "wal"][-1:]:
+        for damage in [each for each in status.state.backups.damage if each.kind == "wal"][-1:]:
             message += f"; {damage_in_words(damage)}"
         yield Finding("backup.gap", "critical", "", message, hint)
     elif catalog.ends_at_tablespace:
         message = f"the recovery window ends at {utc(catalog.windows[-1].end_s)}, because {NEW_TABLESPACE}"
         yield Finding("backup.new_tablespace", "degraded", "", message, hint)
-    elif (age_s := present.published.wall_time - catalog.listed_s) > _STALE_S:
+    elif (age_s := status.snapshot.wall_time - catalog.listed_s) > _STALE_S:
         message = f"the backup repository was last listed {span(age_s)} ago"
         yield Finding("backup.stale", "degraded", "", message, "run `appliance backup check`")
 
 
-def backup_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
-    view, now_s = backup_view(present), present.published.wall_time
+def backup_checks(status: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    view, now_s = backup_view(status), status.snapshot.wall_time
     if view is None:
         return
-    yield from _version_checks(present)
+    yield from _version_checks(status)
     yield from _repository_checks(view, now_s)
     for code, ok, detail, hint in _repository_checks(view.second, now_s) if view.second is not None else ():
         yield code, ok, f"second repository: {detail}", for_second(hint)
@@ -153,15 +153,13 @@ def _repository_checks(view: BackupView, now_s: float) -> Iterator[tuple[str, bo
         yield "backup.drill", age_s <= _OLD_DRILL_S, detail, "run `appliance backup drill`, and set backup.drill"
 
 
-def _version_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
-    versions = {
-        name: seen.report.pgbackrest for name, seen in sorted(present.heard().items()) if seen.report.pgbackrest
-    }
+def _version_checks(status: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    versions = {name: seen.report.pgbackrest for name, seen in sorted(status.heard().items()) if seen.report.pgbackrest}
     listed = ", ".join(f"{name} has {version}" for name, version in versions.items())
     if any(parse_version(version)[:2] > NEWEST_TESTED for version in versions.values()):
         detail = f"{listed}; the newest tested version is {format_version(NEWEST_TESTED)}"
         yield "backup.version", False, detail, "test it with `appliance backup check`, `backup now` and `backup drill`"
-    if present.policy.backup.source == "standby" and len(set(versions.values())) > 1:
+    if status.policy.backup.source == "standby" and len(set(versions.values())) > 1:
         detail = f"{listed}; only a standby with the primary's version takes backups"
         yield "backup.version", False, detail, "install the same version on all members"
 

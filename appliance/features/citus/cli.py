@@ -36,61 +36,61 @@ def status(output: Format) -> int:
     return _show(citus, output, *group_table(citus).lines(), *([""] if notes else []), *notes)
 
 
-def rebalance(reason: str, manner: RunOptions, *, block_writes: bool, stop: bool) -> int:
+def rebalance(reason: str, options: RunOptions, *, block_writes: bool, stop: bool) -> int:
     body = {"block_writes": block_writes, "stop": stop, "reason": reason}
     question = "Stop the rebalance?" if stop else "Move these shards?"
     change = ChangeRequest("citus rebalance", "/api/v1/citus/rebalances", body, question, limit_s=_REQUEST_LIMIT_S)
-    if (answer := request(client := connect(), change, manner)) is None:
+    if (answer := request(client := connect(), change, options)) is None:
         return Code.DONE
     requested = answer.body["citus"]["requested_jobs"]
     if not requested:
-        return _show(answer.body["citus"], manner.output, "✓ no shard has to move")
+        return _show(answer.body["citus"], options.output, "✓ no shard has to move")
 
     def ended(citus: Document) -> list[Document]:
         jobs = (job for job in citus["jobs"] if job["database"] in requested and job["state"] in JOB_ENDED)
         return [job for job in jobs if job["id"] >= requested[job["database"]]]
 
-    citus = _follow(client, answer.body, manner, lambda seen: len(ended(seen)) == len(requested))
+    citus = _follow(client, answer.body, options, lambda seen: len(ended(seen)) == len(requested))
     if citus is None:
         return Code.UNKNOWN
     if not stop and (unfinished := [job for job in ended(citus) if job["state"] != "finished"]):
         raise CommandError(Code.FAILED, job_line(unfinished[0]))
-    return _show(citus, manner.output, f"✓ the rebalance {'is stopped' if stop else 'has finished'}")
+    return _show(citus, options.output, f"✓ the rebalance {'is stopped' if stop else 'has finished'}")
 
 
-def acknowledge_restore(reason: str, manner: RunOptions) -> int:
+def acknowledge_restore(reason: str, options: RunOptions) -> int:
     path, question = "/api/v1/citus/acknowledgements", "Accept the data of these groups?"
-    answer = request(connect(), ChangeRequest("citus acknowledge-restore", path, {"reason": reason}, question), manner)
-    return Code.DONE if answer is None else _show(answer.body["citus"], manner.output, "✓ the restore is acknowledged")
+    answer = request(connect(), ChangeRequest("citus acknowledge-restore", path, {"reason": reason}, question), options)
+    return Code.DONE if answer is None else _show(answer.body["citus"], options.output, "✓ the restore is acknowledged")
 
 
-def remove(name: str, reason: str, manner: RunOptions, *, block_writes: bool, cancel: bool) -> int:
+def remove(name: str, reason: str, options: RunOptions, *, block_writes: bool, cancel: bool) -> int:
     body = {"name": name, "block_writes": block_writes, "cancel": cancel, "reason": reason}
     question = f"Cancel the removal of {name}?" if cancel else f"Move all shards off {name}, and remove it?"
     change = ChangeRequest("citus remove", "/api/v1/citus/removals", body, question, limit_s=_REQUEST_LIMIT_S)
-    if (answer := request(client := connect(), change, manner)) is None:
+    if (answer := request(client := connect(), change, options)) is None:
         return Code.DONE
 
     def stages(citus: Document) -> list[str]:
         return [group["removal"] for group in citus["groups"] if name in {group["name"], str(group["group"])}]
 
-    citus = _follow(client, answer.body, manner, lambda seen: not any(stages(seen)))
+    citus = _follow(client, answer.body, options, lambda seen: not any(stages(seen)))
     if citus is None:
         return Code.UNKNOWN
     if stages(citus) and not cancel:
         raise CommandError(Code.FAILED, f"the removal of {name} was cancelled")
     done = f"the removal of {name} is cancelled" if cancel else f"{name} is removed; its cluster can be stopped"
-    return _show(citus, manner.output, f"✓ {done}")
+    return _show(citus, options.output, f"✓ {done}")
 
 
 def _follow(
-    client: Client, first: Document, manner: RunOptions, is_over: Callable[[Document], bool]
+    client: Client, first: Document, options: RunOptions, is_over: Callable[[Document], bool]
 ) -> Document | None:
     """Print the progress until the end, also across failovers. Return None with --no-wait."""
-    if not manner.wait:
-        _show(first["citus"], manner.output, "accepted; see `appliance citus status`")
+    if not options.wait:
+        _show(first["citus"], options.output, "accepted; see `appliance citus status`")
         return None
-    view, shown, deadline = first, list[str](), Deadline(manner.timeout_s)
+    view, shown, deadline = first, list[str](), Deadline(options.timeout_s)
     try:
         with waiting("moving shards") as bar:
             while not is_over(view["citus"]):
@@ -102,7 +102,7 @@ def _follow(
                 say(sys.stderr, *(f"  {escaped(line)}" for line in lines if line not in shown))
                 deadline.observe(view, sum(job["done"] for job in jobs))
                 if deadline.passed:
-                    raise CommandError(Code.UNKNOWN, f"not finished within {manner.timeout_s:g} s, but {_CONTINUES}")
+                    raise CommandError(Code.UNKNOWN, f"not finished within {options.timeout_s:g} s, but {_CONTINUES}")
                 shown = lines
                 time.sleep(_POLL_S)
                 with suppress(CommandError):

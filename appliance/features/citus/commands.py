@@ -44,7 +44,7 @@ def status(output: Output = Format.TABLE) -> int:
 @app.command()
 @run_options("24h", wait=_Wait)
 def rebalance(
-    manner: RunOptions,
+    options: RunOptions,
     block_writes: _BlockWrites = False,
     stop: Annotated[bool, typer.Option("--stop", help="Stop the running rebalance. Moved shards stay.")] = False,
     reason: Reason = "",
@@ -57,25 +57,25 @@ def rebalance(
 
     if stop and block_writes:
         raise CommandError(Code.USAGE, "--stop cannot be combined with --block-writes")
-    return cli.rebalance(reason, manner, block_writes=block_writes, stop=stop)
+    return cli.rebalance(reason, options, block_writes=block_writes, stop=stop)
 
 
 @app.command()
 @run_options()
-def acknowledge_restore(manner: RunOptions, reason: Reason = "") -> int:
+def acknowledge_restore(options: RunOptions, reason: Reason = "") -> int:
     """Accept the data of groups that were restored alone.
 
     Run this at the coordinator, after you have checked the data. It clears the finding and changes no data.
     """
     from appliance.features.citus import cli
 
-    return cli.acknowledge_restore(reason, manner)
+    return cli.acknowledge_restore(reason, options)
 
 
 @app.command()
 @run_options("24h", wait=_Wait)
 def remove(
-    manner: RunOptions,
+    options: RunOptions,
     name: Annotated[str, typer.Argument(metavar="NAME", help="The cluster name or number of the worker group.")],
     block_writes: _BlockWrites = False,
     cancel: Annotated[bool, typer.Option("--cancel", help="Cancel the removal. Moved shards stay.")] = False,
@@ -89,4 +89,4 @@ def remove(
 
     if cancel and block_writes:
         raise CommandError(Code.USAGE, "--cancel cannot be combined with --block-writes")
-    return cli.remove(named("NAME", name), reason, manner, block_writes=block_writes, cancel=cancel)
+    return cli.remove(named("NAME", name), reason, options, block_writes=block_writes, cancel=cancel)

@@ -39,9 +39,9 @@ _OF_GROUP: dict[str, tuple[str, Callable[[GroupView], float | None]]] = {
 }
 
 
-def metrics(page: Page, present: CurrentStatus) -> None:
-    if present.policy.citus is not None:
-        view = cluster_view(present.published, present.published.taken_s + present.age_s)
+def metrics(page: Page, status: CurrentStatus) -> None:
+    if status.policy.citus is not None:
+        view = cluster_view(status.snapshot, status.snapshot.taken_s + status.age_s)
         if view.citus is not None:
             citus_metrics(page, view.citus, current=view.verdict != "stale")
 

@@ -31,18 +31,18 @@ class AcknowledgementBody(Body):
 
 
 @router.post("/acknowledgements", response_model=None, responses=ORDERED)
-async def acknowledge_restore(asked: Submitted, body: AcknowledgementBody = AcknowledgementBody()) -> JSONResponse:
+async def acknowledge_restore(submission: Submitted, body: AcknowledgementBody = AcknowledgementBody()) -> JSONResponse:
     """Accept the data of the groups that were restored alone."""
-    return await submit_order(asked, AcknowledgeRequest(), body.reason)
+    return await submit_order(submission, AcknowledgeRequest(), body.reason)
 
 
 @router.post("/rebalances", response_model=None, responses=ORDERED)
-async def rebalance_shards(asked: Submitted, body: RebalanceBody = RebalanceBody()) -> JSONResponse:
+async def rebalance_shards(submission: Submitted, body: RebalanceBody = RebalanceBody()) -> JSONResponse:
     """Start to spread the shards evenly over the worker groups. A dry run returns the plan."""
-    return await submit_order(asked, RebalanceRequest(body.block_writes, body.stop), body.reason)
+    return await submit_order(submission, RebalanceRequest(body.block_writes, body.stop), body.reason)
 
 
 @router.post("/removals", response_model=None, responses=ORDERED)
-async def remove_group(asked: Submitted, body: GroupRemovalBody) -> JSONResponse:
+async def remove_group(submission: Submitted, body: GroupRemovalBody) -> JSONResponse:
     """Start to drain, unregister and unlink a worker group."""
-    return await submit_order(asked, RemoveGroupRequest(body.name, body.block_writes, body.cancel), body.reason)
+    return await submit_order(submission, RemoveGroupRequest(body.name, body.block_writes, body.cancel), body.reason)

@@ -33,12 +33,12 @@ _ROWS = {
 """The most serious comes first."""
 
 
-def citus_view(present: CurrentStatus) -> CitusView | None:
+def citus_view(status: CurrentStatus) -> CitusView | None:
     """The cluster view adds this group's health, which depends on all features."""
-    policy, state, report = present.policy.citus, present.state, _report(present)
+    policy, state, report = status.policy.citus, status.state, _report(status)
     if policy is None:
         return None
-    groups = _groups(present)
+    groups = _groups(status)
     return CitusView(
         group=policy.group,
         databases=policy.databases,
@@ -50,17 +50,17 @@ def citus_view(present: CurrentStatus) -> CitusView | None:
     )
 
 
-def _report(present: CurrentStatus) -> CitusReport | None:
-    seen = present.heard().get(present.state.primary or "")
+def _report(status: CurrentStatus) -> CitusReport | None:
+    seen = status.heard().get(status.state.primary or "")
     return seen.report.citus if seen is not None else None
 
 
-def _groups(present: CurrentStatus) -> dict[int, GroupView]:
+def _groups(status: CurrentStatus) -> dict[int, GroupView]:
     """Combine the cards with what each peer has said of itself. The coordinator also speaks for the other workers."""
-    state, heard, report = present.state, present.published.seen.linked.links, _report(present)
-    assert present.policy.citus is not None
-    own, cards, links = present.policy.citus.group, cards_of(state, heard), linked_groups(state)
-    up = {n: heard[link.id] for n, link in links.items() if link.id in heard and heard[link.id].up and present.fresh}
+    state, heard, report = status.state, status.snapshot.observation.linked.links, _report(status)
+    assert status.policy.citus is not None
+    own, cards, links = status.policy.citus.group, cards_of(state, heard), linked_groups(state)
+    up = {n: heard[link.id] for n, link in links.items() if link.id in heard and heard[link.id].up and status.fresh}
     told = {view.group: view for n, seen in up.items() for view in seen.groups if n in {COORDINATOR, view.group}}
     listed, groups = trusted(state), {}
     for number, name in ({g.group: g.cluster for g in listed} | {n: link.peer for n, link in links.items()}).items():
@@ -72,7 +72,7 @@ def _groups(present: CurrentStatus) -> dict[int, GroupView]:
         groups[number] = replace(_with_card(groups[number], card, digest(listed)), link=link)
     if is_removed(state):
         return {own: replace(groups[own], link="none")}
-    return _with_rows(present, groups, cards) if own == COORDINATOR else groups
+    return _with_rows(status, groups, cards) if own == COORDINATOR else groups
 
 
 def _with_card(view: GroupView, card: Card, trust: str) -> GroupView:
@@ -97,9 +97,9 @@ def _members(card: Card) -> Iterator[GroupMember]:
 
 
 def _with_rows(
-    present: CurrentStatus, groups: Mapping[int, GroupView], cards: Mapping[int, Card]
+    status: CurrentStatus, groups: Mapping[int, GroupView], cards: Mapping[int, Card]
 ) -> dict[int, GroupView]:
-    state, policy, report, links = present.state, present.policy.citus, _report(present), linked_groups(present.state)
+    state, policy, report, links = status.state, status.policy.citus, _report(status), linked_groups(status.state)
     assert policy is not None
     wanted = {name: wanted_of(state, cards, name, secondaries=policy.secondaries) for name in policy.databases}
 
@@ -117,13 +117,13 @@ def _with_rows(
     return {number: completed(number) for number in groups}
 
 
-def citus_findings(present: CurrentStatus) -> Iterator[Finding]:
+def citus_findings(status: CurrentStatus) -> Iterator[Finding]:
     """A worker reports only on itself, so that one fault does not degrade every group."""
-    policy, state = present.policy.citus, present.state
+    policy, state = status.policy.citus, status.state
     if policy is None or state.primary is None:
         return
-    groups = _groups(present)
-    if groups[policy.group].primary is None or _report(present) is None:
+    groups = _groups(status)
+    if groups[policy.group].primary is None or _report(status) is None:
         message = f"{state.primary} has not verified that Citus is working"
         yield Finding("citus.not_ready", "degraded", "", message, "if this lasts, see the finding citus.failed")
     for view in (view for view in groups.values() if policy.group in {COORDINATOR, view.group}):
@@ -132,12 +132,12 @@ def citus_findings(present: CurrentStatus) -> Iterator[Finding]:
             hint = "its rows stay locked until the group that started it reaches this one; see pg_prepared_xacts"
             yield Finding("citus.prepared", "degraded", "", message, hint)
         if policy.group == COORDINATOR:
-            yield from _of_group(present, view)
+            yield from _of_group(status, view)
     for name in lone_restores(state):
         message = f"group {name} was restored alone, so distributed transactions and shard moves may be split"
         hint = "check and repair the data, then run `appliance citus acknowledge-restore`"
         yield Finding("citus.restored", "degraded", "", message, hint)
-    for row in _unlinked_rows(present):
+    for row in _unlinked_rows(status):
         if row.active and not row.synced:
             message = f"the unlinked group {row.group} is out of sync in {row.database}, so schema changes fail"
             hint = (
@@ -146,14 +146,14 @@ def citus_findings(present: CurrentStatus) -> Iterator[Finding]:
             yield Finding("citus.rows", "degraded", "", message, hint)
 
 
-def _unlinked_rows(present: CurrentStatus) -> list[NodeRow]:
-    report, known = _report(present) or CitusReport(), {COORDINATOR, *linked_groups(present.state)}
+def _unlinked_rows(status: CurrentStatus) -> list[NodeRow]:
+    report, known = _report(status) or CitusReport(), {COORDINATOR, *linked_groups(status.state)}
     return [row for row in report.rows if row.group not in known and row.role == "primary"]
 
 
-def _of_group(present: CurrentStatus, view: GroupView) -> Iterator[Finding]:
+def _of_group(status: CurrentStatus, view: GroupView) -> Iterator[Finding]:
     name, there = f"group {view.group} ({view.name})", f"run `appliance status --group {view.group}`"
-    link = linked_groups(present.state).get(view.group)
+    link = linked_groups(status.state).get(view.group)
     if link is not None and (view.primary is None or view.health == "critical"):
         message = f"{name} is unavailable: {view.problem or 'it has no primary'}"
         yield Finding("citus.unavailable", "degraded", "", message, there)
@@ -170,22 +170,22 @@ def _of_group(present: CurrentStatus, view: GroupView) -> Iterator[Finding]:
         yield Finding(
             view.application_code, "critical" if is_critical else "degraded", "", message, there, application=True
         )
-    if link is not None and link.card is not None and (differs := difference(present.state, link.card)):
+    if link is not None and link.card is not None and (differs := difference(status.state, link.card)):
         code, message = Refusal.parse(differs)
         yield Finding(code, "degraded", "", message, "finish the change in every group")
 
 
-def citus_notices(present: CurrentStatus) -> Iterator[Finding]:
-    policy, links = present.policy.citus, linked_groups(present.state)
+def citus_notices(status: CurrentStatus) -> Iterator[Finding]:
+    policy, links = status.policy.citus, linked_groups(status.state)
     if policy is None:
         return
-    if is_removed(present.state):
+    if is_removed(status.state):
         hint = f"stop this cluster, or run `appliance link remove {links[COORDINATOR].peer}`"
         yield Finding("citus.removed", "advice", "", "the coordinator has removed this group", hint)
     elif policy.group != COORDINATOR and not links:
-        hint = f"run `appliance citus add {present.state.name}` at the coordinator"
+        hint = f"run `appliance citus add {status.state.name}` at the coordinator"
         yield Finding("citus.unlinked", "advice", "", "this worker group is not linked to a coordinator", hint)
-    for number in sorted({row.group for row in _unlinked_rows(present)}):
+    for number in sorted({row.group for row in _unlinked_rows(status)}):
         message = f"pg_dist_node has group {number}, which is not linked, so its rows follow no failover"
         yield Finding(
             "citus.unlinked", "advice", "", message, "link it with `appliance citus add NAME`, or remove its rows"

@@ -64,13 +64,13 @@ class DeclaredService(Service):
         section = self._local.config.postgresql
         return {"host": str(section.socket_dir), "port": str(section.port)}
 
-    def _track_unlogged(self, previous: NodeSnapshot, shown: NodeSnapshot) -> None:
+    def _track_unlogged(self, previous: NodeSnapshot, snapshot: NodeSnapshot) -> None:
         """Note the drops in the configuration of a bootstrap, which the log does not record.
 
         They end with the epoch or with this process.
         """
-        before, after = previous.state, shown.state
-        self._ran_bootstrap |= after.bootstrap is not None and shown.seen.job is not None
+        before, after = previous.state, snapshot.state
+        self._ran_bootstrap |= after.bootstrap is not None and snapshot.observation.job is not None
         if (before.epoch, before.recovery) != (after.epoch, after.recovery) or after.standby is not None:
             restored = before.bootstrap_plan or self._local.config.bootstrap.restore or after.standby
             is_new = self._ran_bootstrap and before.bootstrap is not None and after.epoch == 1 and not restored
@@ -80,48 +80,48 @@ class DeclaredService(Service):
             for path in self._unlogged.copy().keys() - unchanged:
                 self._unlogged.pop(path, None)
 
-    def observe(self, shown: NodeSnapshot) -> None:
-        self._track_unlogged(self._previous or shown, shown)
-        self._previous = shown
+    def observe(self, snapshot: NodeSnapshot) -> None:
+        self._track_unlogged(self._previous or snapshot, snapshot)
+        self._previous = snapshot
         for name, password in (
             self._local.passwords.credentials.roles.items() if self._local.passwords.credentials else ()
         ):
-            role = shown.policy.roles.get(name)
-            if shown.state.standby is not None or role is None or role.password != GENERATED:
+            role = snapshot.policy.roles.get(name)
+            if snapshot.state.standby is not None or role is None or role.password != GENERATED:
                 self._doubtful[name] = password
 
-    def plan(self, shown: NodeSnapshot) -> Iterator[Job]:
+    def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
         if self._finished:
             work, started_with = self._finished.pop()
-            if started_with == self._inputs_of(shown):
+            if started_with == self._inputs_of(snapshot):
                 self._take(work, started_with)
             self.node.wake()
-        if (inputs := self._inputs_of(shown)) is None:
+        if (inputs := self._inputs_of(snapshot)) is None:
             self._report = self._last_inputs = None
         else:
             yield Job(
-                "round", partial(self._run, shown, inputs, self._local.passwords.credentials), _ROUND_LIMIT_S, inputs
+                "round", partial(self._run, snapshot, inputs, self._local.passwords.credentials), _ROUND_LIMIT_S, inputs
             )
 
-    def _inputs_of(self, shown: NodeSnapshot) -> _Inputs | None:
+    def _inputs_of(self, snapshot: NodeSnapshot) -> _Inputs | None:
         """Return None unless this member is to apply the declarations now."""
-        state, policy, credentials = shown.state, shown.policy, self._local.passwords.credentials
+        state, policy, credentials = snapshot.state, snapshot.policy, self._local.passwords.credentials
         if not (policy.roles or policy.databases) or state.appointment is None or credentials is None:
             return None
-        present = CurrentStatus(shown, 0.0)
-        if not present.writable or suspended(state) or state.running_operation() is not None:
+        status = CurrentStatus(snapshot, 0.0)
+        if not status.writable or suspended(state) or state.running_operation() is not None:
             return None
         if policy.citus is not None and not set(policy.citus.databases) <= set(state.citus.facts.databases):
             return None
         # A password is set only when the streaming standbys have it, so that it survives a failover.
-        own, heard = credentials.rotated_at, {name: seen.report for name, seen in present.heard().items()}
-        times = {sender.member: "" for sender in shown.report.senders if sender.streaming and sender.member}
+        own, heard = credentials.rotated_at, {name: seen.report for name, seen in status.heard().items()}
+        times = {sender.member: "" for sender in snapshot.report.senders if sender.streaming and sender.member}
         times |= {name: r.passwords_at for name, r in heard.items() if r.streaming or r.passwords_at > own}
-        lacking = sorted(name for name, at in times.items() if at != own and name != shown.node)
+        lacking = sorted(name for name, at in times.items() if at != own and name != snapshot.node)
         return _Inputs(state.appointment.epoch, state.recovery.number, state.config.version, own, tuple(lacking))
 
     def _run(
-        self, shown: NodeSnapshot, inputs: _Inputs, credentials: Credentials | None, is_current: IsCurrent
+        self, snapshot: NodeSnapshot, inputs: _Inputs, credentials: Credentials | None, is_current: IsCurrent
     ) -> float:
         assert credentials is not None
         application = self.node.config.bootstrap.application
@@ -129,15 +129,15 @@ class DeclaredService(Service):
         doubtful += [application.user] if application and credentials.application else []
         work = Round(
             self._target(),
-            shown.policy,
+            snapshot.policy,
             credentials.by_role(application.user if application else None),
             inputs.lacking,
             is_current,
             lambda step: self._events.emit("declared.changed", setting=step.key, action=step.action),
             frozenset(doubtful),
-            shown.state.drops,
+            snapshot.state.drops,
             self._unlogged,
-            keeps_passwords=shown.state.access.passwords_kept,
+            keeps_passwords=snapshot.state.access.passwords_kept,
         )
         try:
             work.run(self._local.monitor.database)

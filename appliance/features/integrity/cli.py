@@ -12,13 +12,13 @@ from appliance.cluster.integrity.values import DISPUTED, NAME_A_SOURCE
 from appliance.words import span
 
 
-def run(what: str, route: str, body: Document, manner: RunOptions) -> int:
+def run(what: str, route: str, body: Document, options: RunOptions) -> int:
     change = ChangeRequest(what, f"/api/v1/{route}", body, "Restart these members and write their pages?")
-    if manner.dry_run or not manner.wait:
-        return carry_out(change, manner)
+    if options.dry_run or not options.wait:
+        return carry_out(change, options)
     client, operation = connect(), secrets.token_hex(8)
-    request(client, change, manner, operation)
-    ended = follow(client, operation, manner.timeout_s)
+    request(client, change, options, operation)
+    ended = follow(client, operation, options.timeout_s)
     damage = (client.cluster()["integrity"] or {}).get("damage", {})
     rows = [
         [member, file["database"] or "-", file["relation"] or "-", file["path"], ",".join(file["kinds"]), _blocks(file)]
@@ -27,7 +27,7 @@ def run(what: str, route: str, body: Document, manner: RunOptions) -> int:
     ]
     table, done = Table(["MEMBER", "DATABASE", "RELATION", "FILE", "DAMAGE", "BLOCKS"], rows), ended["phase"] == "done"
     text = table.lines() * bool(rows) + [f"✓ {what} done: {ended['message']}"] * done
-    emit({**ended, "damage": damage}, table, manner.output, text=text)
+    emit({**ended, "damage": damage}, table, options.output, text=text)
     if not done:
         remedy = "run `appliance repair`" if _kinds(*damage.values()) - DISPUTED else NAME_A_SOURCE
         hint = f"; {remedy}" * (what == "verify" and bool(rows))

@@ -19,7 +19,7 @@ _Members = Annotated[list[str] | None, typer.Argument(metavar="[MEMBER]...", hel
 
 @run_options("7d", wait=Wait, asks=False)
 def verify(
-    manner: RunOptions,
+    options: RunOptions,
     members: _Members = None,
     rate: Annotated[
         str | None,
@@ -46,7 +46,7 @@ def verify(
         "accept_loss": accept_loss,
         "reason": reason,
     }
-    return cli.run("verify", "verifications", body, manner)
+    return cli.run("verify", "verifications", body, options)
 
 
 @run_options("24h", wait=Wait)

@@ -15,28 +15,28 @@ _SCHEDULED_BY_DEFAULT_SINCE = 7
 """The state format. Until then an upgrade is in progress, which a scan of all pages would only slow down."""
 
 
-def scheduled_s(shown: NodeSnapshot) -> float | None:
+def scheduled_s(snapshot: NodeSnapshot) -> float | None:
     """Return the last scheduled time. One that passed before the configuration last changed is not made up for."""
     from appliance.cluster import events  # the command line reads this file, and must start quickly
 
-    section = shown.state.config.document.get("integrity")
+    section = snapshot.state.config.document.get("integrity")
     is_set = isinstance(section, Mapping) and "verify" in section
-    if not is_set and shown.state.format < _SCHEDULED_BY_DEFAULT_SINCE:
+    if not is_set and snapshot.state.format < _SCHEDULED_BY_DEFAULT_SINCE:
         return None
-    due_s, at = shown.policy.integrity.verify.last_s(shown.wall_time), shown.state.config.at
+    due_s, at = snapshot.policy.integrity.verify.last_s(snapshot.wall_time), snapshot.state.config.at
     return due_s if due_s and (not at or due_s > events.parse_unix_s(at)) else None
 
 
-def _active(shown: NodeSnapshot) -> bool:
-    state = shown.state
+def _active(snapshot: NodeSnapshot) -> bool:
+    state = snapshot.state
     if state.integrity.members or state.page_check:
         return True
-    if state.leader != shown.node:
+    if state.leader != snapshot.node:
         return False
-    reports = [seen.report for seen in shown.reports.values()]
+    reports = [seen.report for seen in snapshot.reports.values()]
     has_faults = any(each.health.faults or each.health.suspects_damage for each in reports if each.health)
     suspect = state.backups.damage or has_faults or any(each.notes.damage for each in reports)
-    return bool((suspect or scheduled_s(shown)) and FEATURE.load(".occasions:due")(shown))
+    return bool((suspect or scheduled_s(snapshot)) and FEATURE.load(".occasions:due")(snapshot))
 
 
 def _is_used(status: CurrentStatus) -> bool:

@@ -149,7 +149,7 @@ class Member:
             }
             self._job = question, Job.launch(question.kind, MODULE, json.dumps(spec), self._state_dir / "integrity/job")
             self._stall.reset()
-        seen = self._job[1].look()
+        seen = self._job[1].poll()
         if seen.running and question.kind != "amcheck" and not self._stall.progresses(self._job[1].pid):
             return PageAnswer(f"the {question.kind} job has made {self._stall.problem}")  # amcheck has its own limit
         if seen.error:

@@ -35,13 +35,15 @@ class VerificationBody(_MembersBody):
 
 
 @router.post("/verifications", status_code=202, response_model=None, responses=BEGUN)
-async def verify_pages(asked: Submitted, body: VerificationBody = VerificationBody()) -> JSONResponse:
+async def verify_pages(submission: Submitted, body: VerificationBody = VerificationBody()) -> JSONResponse:
     """Read every page of the members, and compare them. The operation fails if a page is damaged."""
     request = VerifyPages(Scope(tuple(sorted(set(body.members))), body.rate_bytes, body.amcheck, body.accept_loss))
-    return await begin_operation(asked, request, body.reason)
+    return await begin_operation(submission, request, body.reason)
 
 
 @router.post("/repairs", status_code=202, response_model=None, responses=BEGUN)
-async def repair_pages(asked: Submitted, body: RepairBody = RepairBody()) -> JSONResponse:
+async def repair_pages(submission: Submitted, body: RepairBody = RepairBody()) -> JSONResponse:
     """Replace the known damaged pages from a sound copy, on one member at a time."""
-    return await begin_operation(asked, RepairPages(Scope(body.members), body.source or "", body.files), body.reason)
+    return await begin_operation(
+        submission, RepairPages(Scope(body.members), body.source or "", body.files), body.reason
+    )

@@ -45,18 +45,18 @@ class IntegrityService(Service):
         self._session: Session | None = None
         self._busy_s = -_SETTLE_S
 
-    def plan(self, shown: NodeSnapshot) -> Iterator[Job]:
-        state, instance = shown.state, shown.seen.instance
-        leads = state.leader == shown.node and state.has_source
+    def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
+        state, instance = snapshot.state, snapshot.observation.instance
+        leads = state.leader == snapshot.node and state.has_source
         if state.page_check is not None:
-            self._busy_s = shown.taken_s
+            self._busy_s = snapshot.taken_s
             promoted = instance is None or not instance.in_recovery or state.primary is None
             if leads and promoted:
                 yield Job("run", self._run, _RUN_LIMIT_S, identity(state))
-        elif shown.seen.contact_s is not None and shown.seen.job is None:
+        elif snapshot.observation.contact_s is not None and snapshot.observation.job is None:
             yield Job("clean", self._clean, 600.0, self._busy_s)
-            begin = due(shown) if leads else None
-            if begin and (begin.kind is OperationKind.REPAIR or shown.taken_s - self._busy_s > _SETTLE_S):
+            begin = due(snapshot) if leads else None
+            if begin and (begin.kind is OperationKind.REPAIR or snapshot.taken_s - self._busy_s > _SETTLE_S):
                 yield Job("begin", partial(self._begin, begin), 60.0, begin.occasion)
 
     def amend(self, report: Report) -> Report:
@@ -70,8 +70,8 @@ class IntegrityService(Service):
         state, name = self.node.cluster.view().state, self.node.config.name
         if state.page_check is None or name not in state.members:
             raise PostgresError("it has not applied the start of the operation")
-        shown, key = self.runtime.snapshot, (state.page_check.id, state.members[name].incarnation)
-        if shown is None or not key[1] or shown.seen.directory.incarnation != key[1]:
+        snapshot, key = self.runtime.snapshot, (state.page_check.id, state.members[name].incarnation)
+        if snapshot is None or not key[1] or snapshot.observation.directory.incarnation != key[1]:
             raise PostgresError("it is being rebuilt")
         with self._lock:
             if self._member is None or self._member[0] != key:

@@ -224,8 +224,8 @@ def _sound_lsn(member: str, blocks: Iterable[int], verdicts: compare.Verdicts) -
 def _described(
     session: Session, path: str, kinds: Mapping[int, str], last: Barrier, relation: Relation, sound_lsn: int
 ) -> DamagedFile:
-    leader, held = last.positions[session.leader], session.state.appointment
-    assert held is not None
+    leader, appointment = last.positions[session.leader], session.state.appointment
+    assert appointment is not None
     return DamagedFile(
         path,
         pages.runs_of(kinds, RUNS_KEPT),
@@ -234,7 +234,7 @@ def _described(
         relation.database,
         relation.name,
         path[-1].isdecimal() and (relation.compared or relation is _UNKNOWN),
-        Baseline(held.epoch, leader.horizon_lsn, leader.next_xid, sound_lsn),
+        Baseline(appointment.epoch, leader.horizon_lsn, leader.next_xid, sound_lsn),
     )
 
 

@@ -25,17 +25,17 @@ def invite(peer: str, kind: str, valid_for: str, output: Format) -> None:
         say(sys.stderr, f"{use} before {cells[2]}. The token works once.")
 
 
-def accept(line: str, reason: str, manner: RunOptions) -> None:
+def accept(line: str, reason: str, options: RunOptions) -> None:
     line = read_token(line)
     try:
         peer = token.decode(line).card.cluster
     except ValueError as error:
         raise CommandError(Code.USAGE, str(error)) from None
     change = ChangeRequest("link accept", "/api/v1/links", {"token": line.strip(), "reason": reason}, "", limit_s=40.0)
-    answer = request(connect(), change, manner)
+    answer = request(connect(), change, options)
     if answer is not None:
         then = "" if answer.body["system_identifier"] else f"; now run `appliance bootstrap --standby-of {peer}`"
-        _emit(answer.body, manner.output, [f"✓ {answer.body['name']} is linked to {peer}{then}"])
+        _emit(answer.body, options.output, [f"✓ {answer.body['name']} is linked to {peer}{then}"])
 
 
 def status(output: Format) -> None:
@@ -50,13 +50,13 @@ def status(output: Format) -> None:
     _emit(view, output, lines if table.rows else ["this cluster has no link; see `appliance link invite`"])
 
 
-def remove(peer: str, stopped: str, reason: str, manner: RunOptions) -> None:
+def remove(peer: str, stopped: str, reason: str, options: RunOptions) -> None:
     question = f"End the link to {peer}? For a site, nothing then keeps both clusters from accepting writes."
     body = {"peer": peer, "stopped": stopped, "reason": reason}
     change = ChangeRequest("link remove", "/api/v1/links/removals", body, question)
-    answer = request(connect(), change, manner)
+    answer = request(connect(), change, options)
     if answer is not None:
-        _emit(answer.body, manner.output, [f"✓ the link to {peer} is removed on this side"])
+        _emit(answer.body, options.output, [f"✓ the link to {peer} is removed on this side"])
 
 
 def _emit(view: Document, output: Format, text: list[str]) -> None:

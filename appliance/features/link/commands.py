@@ -32,7 +32,7 @@ def invite(
 @app.command()
 @run_options(asks=False)
 def accept(
-    manner: RunOptions,
+    options: RunOptions,
     token: Annotated[str, typer.Argument(metavar="TOKEN", help="The token, or - to read it from standard input.")],
     reason: Reason = "",
 ) -> None:
@@ -43,7 +43,7 @@ def accept(
     """
     from appliance.features.link import cli
 
-    cli.accept(token, reason, manner)
+    cli.accept(token, reason, options)
 
 
 @app.command()
@@ -57,7 +57,7 @@ def status(output: Output = Format.TABLE) -> None:
 @app.command()
 @run_options()
 def remove(
-    manner: RunOptions,
+    options: RunOptions,
     peer: Annotated[str, typer.Argument(metavar="NAME", help="The peer's name, or the ID of an invitation.")],
     stopped: Annotated[
         str, typer.Option(metavar="NAME", help="State that the peer is powered off, with site_failover or in Citus.")
@@ -70,4 +70,4 @@ def remove(
     """
     from appliance.features.link import cli
 
-    cli.remove(named("NAME", peer), stopped, reason, manner)
+    cli.remove(named("NAME", peer), stopped, reason, options)

@@ -59,23 +59,23 @@ _INVITED = responses(
 
 
 @router.post("/invitations", status_code=201, response_model=None, responses=_INVITED)
-async def invite_link(asked: Submitted, body: LinkInviteBody = LinkInviteBody()) -> JSONResponse:
+async def invite_link(submission: Submitted, body: LinkInviteBody = LinkInviteBody()) -> JSONResponse:
     """Create a token that lets one cluster or arbiter link to this cluster."""
     secret, expires_s = (
         secrets.token_urlsafe(32),
         time.time() + parse_duration_s("valid_for", body.valid_for, _LONGEST_S),
     )
     link = Link(secrets.token_hex(token.ID_BYTES), body.kind, body.peer, None, token.digest(secret), expires_s)
-    reply = await create_token(asked.as_given(body), InviteRequest(link))
-    if asked.dry_run:
+    reply = await create_token(submission.as_given(body), InviteRequest(link))
+    if submission.dry_run:
         return answer(DryRun(reply.message, reply.checks))
-    stale, published = await asked.dispatcher.caught_up(), asked.dispatcher.gateway.published()
-    if link.id not in published.state.links:
+    stale, snapshot = await submission.dispatcher.caught_up(), submission.dispatcher.gateway.snapshot()
+    if link.id not in snapshot.state.links:
         raise ProblemError(
             problem(503, "outcome.unknown", stale or "the invitation was not recorded", hint="try again")
         )
-    reports = (published.report, *(seen.report for seen in published.reports.values()))
-    card = card_of(published.state, 0, link.id)
+    reports = (snapshot.report, *(seen.report for seen in snapshot.reports.values()))
+    card = card_of(snapshot.state, 0, link.id)
     card = replace(card, citus=card.citus and replace(card.citus, groups=()))  # keeps the token short
     ticket = token.Ticket(
         link.id, link.kind, secret, replace(card, primary=""), max(r.server_version for r in reports) // 10000
@@ -84,17 +84,17 @@ async def invite_link(asked: Submitted, body: LinkInviteBody = LinkInviteBody())
 
 
 @router.post("", response_model=None, responses=ORDERED)
-async def accept_link(asked: Submitted, body: LinkAcceptBody) -> JSONResponse:
+async def accept_link(submission: Submitted, body: LinkAcceptBody) -> JSONResponse:
     """Link this cluster to the one that has created the token."""
     try:
         ticket = token.decode(body.token)
     except ValueError as error:
         raise ProblemError(problem(422, "request.invalid", str(error))) from None
     request = AcceptRequest(ticket.link, ticket.kind, ticket.secret, ticket.card, ticket.major)
-    return await submit_order(asked, request, body.reason)
+    return await submit_order(submission, request, body.reason)
 
 
 @router.post("/removals", response_model=None, responses=ORDERED)
-async def remove_link(asked: Submitted, body: LinkRemovalBody) -> JSONResponse:
+async def remove_link(submission: Submitted, body: LinkRemovalBody) -> JSONResponse:
     """End a link or an invitation on this side. A standby site goes on as an ordinary standby cluster."""
-    return await submit_order(asked, RemoveRequest(body.peer, body.stopped), body.reason)
+    return await submit_order(submission, RemoveRequest(body.peer, body.stopped), body.reason)

@@ -21,14 +21,14 @@ class PrewarmService(Service):
         self._without_extension: dict[str, None] = {}
         self._failure = ""
 
-    def plan(self, shown: NodeSnapshot) -> Iterator[Job]:
-        if _is_settled(shown):
-            yield Job("round", partial(self._run, shown), _ROUND_LIMIT_S, shown.state.epoch)
+    def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
+        if _is_settled(snapshot):
+            yield Job("round", partial(self._run, snapshot), _ROUND_LIMIT_S, snapshot.state.epoch)
 
-    def _run(self, shown: NodeSnapshot, is_current: IsCurrent) -> float:
+    def _run(self, snapshot: NodeSnapshot, is_current: IsCurrent) -> float:
         if (began_s := boottime_s()) >= self._due_s:  # an election does not bring the next round forward
             try:
-                self._round(shown, is_current)
+                self._round(snapshot, is_current)
                 self._failure = ""
             except PostgresError as error:
                 if str(error) != self._failure and is_current():
@@ -37,8 +37,8 @@ class PrewarmService(Service):
             self._due_s = began_s + self.node.config.postgresql.prewarm_interval
         return self._due_s - boottime_s()
 
-    def _round(self, shown: NodeSnapshot, is_current: IsCurrent) -> None:
-        state, me = shown.state, shown.seen.me
+    def _round(self, snapshot: NodeSnapshot, is_current: IsCurrent) -> None:
+        state, me = snapshot.state, snapshot.observation.me
         if me.nofailover and state.primary != me.name:
             return
         failures: blocks.Failures = {}
@@ -53,9 +53,14 @@ class PrewarmService(Service):
             raise PostgresError("; ".join(f"database {name}: {failures[name][0]}" for name in list(failures)[:5]))
 
 
-def _is_settled(shown: NodeSnapshot) -> bool:
+def _is_settled(snapshot: NodeSnapshot) -> bool:
     """Return whether PostgreSQL runs in its role, and the primary is not about to change."""
-    state, instance, held = shown.state, shown.seen.instance, shown.state.appointment
-    if held is None or not held.opened or state.election is not None or state.running_operation() is not None:
+    state, instance, appointment = snapshot.state, snapshot.observation.instance, snapshot.state.appointment
+    if (
+        appointment is None
+        or not appointment.opened
+        or state.election is not None
+        or state.running_operation() is not None
+    ):
         return False
-    return instance is not None and instance.gets_wal and shown.seen.adoption is None
+    return instance is not None and instance.gets_wal and snapshot.observation.adoption is None

@@ -9,7 +9,7 @@ from appliance.cli.options import Reason, RunOptions, Wait, named, run_options
 
 @run_options("60s", wait=Wait)
 def reload(
-    manner: RunOptions,
+    options: RunOptions,
     members: Annotated[
         list[str] | None, typer.Argument(metavar="MEMBER", help="Reload these members. Default: all members.")
     ] = None,
@@ -31,4 +31,4 @@ def reload(
     question = f"Reload the configuration files on {', '.join(names) or 'all members'}{only and f' with role {only}'}?"
     body = {"members": list(names), "reason": reason, "role": only}
     change = ChangeRequest("reload", "/api/v1/reloads", body, question)
-    return carry_out(change, manner)
+    return carry_out(change, options)

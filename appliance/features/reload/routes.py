@@ -23,6 +23,6 @@ class ReloadBody(ReasonBody):
 
 
 @router.post("/reloads", status_code=202, response_model=None, responses=BEGUN)
-async def reload(asked: Submitted, body: ReloadBody = ReloadBody()) -> JSONResponse:
+async def reload(submission: Submitted, body: ReloadBody = ReloadBody()) -> JSONResponse:
     """Reload configuration files that were edited by hand. Changes to the cluster configuration need no reload."""
-    return await begin_operation(asked, ReloadRequest(RestartWish(body.members, body.role)), body.reason)
+    return await begin_operation(submission, ReloadRequest(RestartWish(body.members, body.role)), body.reason)

@@ -38,11 +38,11 @@ def _command(request: ReloadRequest, context: RequestContext) -> StartOperation:
     return replace(context.start(OperationKind.RELOAD), members=members, wish=request.whose)
 
 
-def _limit_s(now: Situation, operation: Operation, unchanged: bool) -> float:
+def _limit_s(situation: Situation, operation: Operation, unchanged: bool) -> float:
     """Fail early only for a reported problem. Otherwise the server or its node process may just have restarted."""
-    seen = now.reports.get(operation.step.member) if operation.step is not None else None
+    seen = situation.reports.get(operation.step.member) if operation.step is not None else None
     refused = unchanged and seen is not None and seen.report.trouble != ""
-    return RELOAD_LIMIT_S if refused else start_limit_s(now, operation)
+    return RELOAD_LIMIT_S if refused else start_limit_s(situation, operation)
 
 
 _ROLLOUT = Rollout(
@@ -54,29 +54,29 @@ _ROLLOUT = Rollout(
 )
 
 
-def _file_reload(now: Situation, member: str) -> FileReload | None:
-    seen = now.reports.get(member)
+def _file_reload(situation: Situation, member: str) -> FileReload | None:
+    seen = situation.reports.get(member)
     return seen.report.file_reload if seen is not None else None
 
 
-def _finish(now: Situation, operation: Operation, done: str) -> Plan | None:
+def _finish(situation: Situation, operation: Operation, done: str) -> Plan | None:
     for step in operation.steps:
-        result = _file_reload(now, step.member)
+        result = _file_reload(situation, step.member)
         if result is not None and result.not_in_force:
             done += f"; on {step.member}, {result.not_in_force}"
-    return _ROLLOUT.finish(now, operation, done)
+    return _ROLLOUT.finish(situation, operation, done)
 
 
-def _advance(now: Situation, operation: Operation) -> Plan | None:
+def _advance(situation: Situation, operation: Operation) -> Plan | None:
     """End a step only once the member has accepted node.yml. PostgreSQL may have reloaded for another reason."""
     step = operation.step
-    result = _file_reload(now, step.member) if step is not None else None
+    result = _file_reload(situation, step.member) if step is not None else None
     if step is None or result is None or (result.operation == operation.id and not result.problem):
-        return replace(_ROLLOUT, finish=_finish).advance(now, operation)
+        return replace(_ROLLOUT, finish=_finish).advance(situation, operation)
     has_refused = result.operation == operation.id
     failure = f"{step.member}: {result.problem}" if has_refused else ""
     unfinished = replace(_ROLLOUT, current=lambda _report: step.replaces, failure=lambda _now, _report: failure)
-    return unfinished.advance(now, operation)
+    return unfinished.advance(situation, operation)
 
 
 SPEC = OperationSpec(ReloadRequest, _checks, _command, _advance, conflicts=_conflicts, is_early=is_early)

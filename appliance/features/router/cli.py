@@ -50,8 +50,10 @@ def list_routers(output: Format) -> None:
             say(sys.stderr, f"appliance: each client of {router['name']} needs a connection: {router['not_pooled']}")
 
 
-def revoke(name: str, reason: str, manner: RunOptions) -> None:
+def revoke(name: str, reason: str, options: RunOptions) -> None:
     question = f"Revoke router token {name}? Its routers disconnect their clients and exit."
     change = ChangeRequest("router revoke", "/api/v1/routers/revocations", {"name": name, "reason": reason}, question)
-    if request(connect(), change, manner) is not None:
-        emit({"revoked": name}, Table(["REVOKED"], [[name]]), manner.output, text=[f"✓ router token {name} is revoked"])
+    if request(connect(), change, options) is not None:
+        emit(
+            {"revoked": name}, Table(["REVOKED"], [[name]]), options.output, text=[f"✓ router token {name} is revoked"]
+        )

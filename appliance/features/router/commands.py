@@ -74,7 +74,7 @@ def list_routers(output: Output = Format.TABLE) -> None:
 @app.command()
 @run_options()
 def revoke(
-    manner: RunOptions,
+    options: RunOptions,
     name: Annotated[str, typer.Argument(metavar="NAME", help="The token's name or ID.")],
     reason: Reason = "",
 ) -> None:
@@ -84,4 +84,4 @@ def revoke(
     """
     from appliance.features.router import cli
 
-    cli.revoke(named("NAME", name), reason, manner)
+    cli.revoke(named("NAME", name), reason, options)

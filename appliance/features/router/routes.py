@@ -78,8 +78,8 @@ _INVITED = responses(
 
 async def _ask(dispatcher: Dispatcher, question: AskRouters) -> bytes:
     """Ask the primary, or else this member."""
-    published = dispatcher.gateway.published()
-    for member in dict.fromkeys((published.state.leader or published.node, published.node)):
+    snapshot = dispatcher.gateway.snapshot()
+    for member in dict.fromkeys((snapshot.state.leader or snapshot.node, snapshot.node)):
         with suppress(ReplicaError):
             return await asyncio.shield(asyncio.wrap_future(dispatcher.gateway.fetch(member, question, _ASK_LIMIT_S)))
     raise ProblemError(problem(503, "router.unavailable", "no member has answered", hint="try again"))
@@ -99,25 +99,27 @@ def _expiry_unix_s(valid_for: str) -> float | None:
 @router.get("", response_model=Routers)
 async def list_routers(dispatcher: AtDesk) -> JSONResponse:
     """List the router tokens without their secrets, and the routers that the primary knows."""
-    published = dispatcher.gateway.published()
-    state = published.state
+    snapshot = dispatcher.gateway.snapshot()
+    state = snapshot.state
     tokens = tuple(
         _view(each, state.router_token_terms.get(each.id)) for each in state.router_tokens if not each.revoked
     )
     found = json.loads(await _ask(dispatcher, AskRouters())) if tokens else []
-    clients = of_cluster(CurrentStatus.at(published, boottime_s()))
+    clients = of_cluster(CurrentStatus.at(snapshot, boottime_s()))
     return answer(Routers(tokens, from_json(tuple[RouterView, ...], found), clients))
 
 
 @router.post("/invitations", status_code=201, response_model=None, responses=_INVITED)
-async def invite_router(asked: Submitted, body: RouterInviteBody) -> JSONResponse:
+async def invite_router(submission: Submitted, body: RouterInviteBody) -> JSONResponse:
     """Create a token with which routers follow this cluster."""
     secret, number = secrets.token_urlsafe(32), secrets.token_hex(6)
     stored = RouterToken(number, body.name or number, tuple(sorted(set(body.roles))), digest(secret))
-    terms = RouterTokenTerms(asked.requester.name, iso_time(time.time()), (), _expiry_unix_s(body.valid_for))
-    asked = asked.as_given(body)
-    reply = await accepted(asked.dispatcher, replace(asked.for_(InviteRouter(stored, terms=terms)), dry_run=True))
-    directory: Directory = from_json(Directory, json.loads(await _ask(asked.dispatcher, AskRouters(True)))[1])
+    terms = RouterTokenTerms(submission.requester.name, iso_time(time.time()), (), _expiry_unix_s(body.valid_for))
+    submission = submission.as_given(body)
+    reply = await accepted(
+        submission.dispatcher, replace(submission.for_(InviteRouter(stored, terms=terms)), dry_run=True)
+    )
+    directory: Directory = from_json(Directory, json.loads(await _ask(submission.dispatcher, AskRouters(True)))[1])
     if directory.verifiers is None or not directory.sites:
         raise ProblemError(
             problem(503, "router.unavailable", "the roles cannot be read", hint="see `appliance status`")
@@ -125,17 +127,17 @@ async def invite_router(asked: Submitted, body: RouterInviteBody) -> JSONRespons
     for role in sorted(set(stored.roles) - directory.verifiers.keys()):
         hint = "name an existing login role that has a valid SCRAM password, and neither SUPERUSER nor REPLICATION"
         raise ProblemError(problem(409, "router.role", f"role {role!r:.80} cannot use a router", hint=hint))
-    if asked.dry_run:
+    if submission.dry_run:
         return answer(DryRun(reply.message, reply.checks))
-    await create_token(asked, InviteRouter(stored, terms=replace(terms, sites=tuple(sorted(directory.sites)))))
-    await asked.dispatcher.caught_up()
-    token = Token(number, secret, asked.dispatcher.gateway.published().cluster, directory.sites)
+    await create_token(submission, InviteRouter(stored, terms=replace(terms, sites=tuple(sorted(directory.sites)))))
+    await submission.dispatcher.caught_up()
+    token = Token(number, secret, submission.dispatcher.gateway.snapshot().cluster, directory.sites)
     view = _view(stored, terms)
     invited = RouterInvited(view.id, view.name, view.roles, view.at, view.requester, view.expires_at, token.encode())
     return answer(invited, 201)
 
 
 @router.post("/revocations", response_model=None, responses=ORDERED)
-async def revoke_router(asked: Submitted, body: RouterRevocationBody) -> JSONResponse:
+async def revoke_router(submission: Submitted, body: RouterRevocationBody) -> JSONResponse:
     """Revoke a router token. Its routers close their ports and exit."""
-    return await submit_order(asked, RevokeRouter(body.name), body.reason)
+    return await submit_order(submission, RevokeRouter(body.name), body.reason)

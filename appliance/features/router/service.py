@@ -242,14 +242,14 @@ class RouterService(Service):
         while is_current() and self.runtime.snapshot is not None:
             self._hub.receive(beat_s - boottime_s())
             drain, now_s = self._drain, boottime_s()
-            present = CurrentStatus.at(self.runtime.snapshot, now_s)
+            status = CurrentStatus.at(self.runtime.snapshot, now_s)
             if beats := now_s >= beat_s:
                 beat_s = now_s + HEARTBEAT_S
                 self._share = self._budget.equal_share(list(self._hub.peers.values()))
                 self._review(_valid(self.node.cluster.view().state))
             peers = [peer for peer in self._hub.peers.values() if peer.socket is not None]
-            own = view_of(present, drain, self._share, own)
-            view, directories = encode(own), self._encoded_directories(present.state)
+            own = view_of(status, drain, self._share, own)
+            view, directories = encode(own), self._encoded_directories(status.state)
             for peer in peers:
                 directory = directories.get(peer.hello.token, b"")
                 if beats or peer.view != view or peer.directory != directory:

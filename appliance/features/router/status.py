@@ -19,20 +19,20 @@ _REPLACE = "run `appliance router invite --user ROLE`, start the routers with th
 _WARNING_S = 14 * 86400
 
 
-def routers_view(present: CurrentStatus) -> RoutersSeen | None:
+def routers_view(status: CurrentStatus) -> RoutersSeen | None:
     """Prefer the primary's count, because only its routers are drained before a switchover."""
-    leader = present.heard().get(present.state.leader or "")
-    return (leader.report.routers if leader is not None else None) or present.published.report.routers
+    leader = status.heard().get(status.state.leader or "")
+    return (leader.report.routers if leader is not None else None) or status.snapshot.report.routers
 
 
-def findings(present: CurrentStatus) -> Iterator[Finding]:
-    if blocked := (routers_view(present) or RoutersSeen()).blocked:
+def findings(status: CurrentStatus) -> Iterator[Finding]:
+    if blocked := (routers_view(status) or RoutersSeen()).blocked:
         message = f"clients of {counted(blocked, 'router')} wait for a connection, or cannot log in"
         yield Finding("router.not_serving", "degraded", "", message, _LIST, application=True)
 
 
-def notices(present: CurrentStatus) -> Iterator[Finding]:
-    seen = routers_view(present) or RoutersSeen()
+def notices(status: CurrentStatus) -> Iterator[Finding]:
+    seen = routers_view(status) or RoutersSeen()
     if seen.lost:
         yield Finding("router.lost", "advice", "", f"no contact with {counted(seen.lost, 'router')}", _LIST)
     if seen.failing:
@@ -42,8 +42,8 @@ def notices(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("router.connections", "advice", "", message, "raise max_connections, or run fewer routers")
 
 
-def token_notices(present: CurrentStatus) -> Iterator[Finding]:
-    state = present.state
+def token_notices(status: CurrentStatus) -> Iterator[Finding]:
+    state = status.state
     link = link_of(state, LinkKind.SITE)
     other_site = link.card.cluster if link is not None and link.card is not None else None
     for token in state.router_tokens:
@@ -58,8 +58,8 @@ def token_notices(present: CurrentStatus) -> Iterator[Finding]:
             yield Finding("router.token_expires", "advice", "", message, _REPLACE)
 
 
-def metrics(page: "Page", present: CurrentStatus) -> None:
-    if (seen := present.published.report.routers) is not None:
+def metrics(page: "Page", status: CurrentStatus) -> None:
+    if (seen := status.snapshot.report.routers) is not None:
         states = {"connected": seen.connected, "lost": seen.lost}
         page.gauges("appliance_routers", "The routers that this member knows.", "state", states)
         page.gauge("appliance_routers_failing", "The connected routers that report a problem.", seen.failing)

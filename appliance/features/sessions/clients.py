@@ -19,9 +19,9 @@ _UNPIN = (
 )
 
 
-def of_cluster(present: CurrentStatus) -> PooledClients:
+def of_cluster(status: CurrentStatus) -> PooledClients:
     """Add up all members, because the routers' read ports lead to the standbys."""
-    members = [seen.report.pooled_clients or PooledClients() for seen in present.heard().values()]
+    members = [seen.report.pooled_clients or PooledClients() for seen in status.heard().values()]
     return PooledClients(
         pinned=bounded(by_group(count for member in members for count in member.pinned)),
         refused=bounded(by_group(count for member in members for count in member.refused)),
@@ -29,14 +29,14 @@ def of_cluster(present: CurrentStatus) -> PooledClients:
     )
 
 
-def findings(present: CurrentStatus) -> Iterator[Finding]:
+def findings(status: CurrentStatus) -> Iterator[Finding]:
     """Report clients that fail or wait because others are pinned. A router reports its own waiting clients."""
-    heard = present.heard()
+    heard = status.heard()
     for name, seen in sorted(heard.items()):
         if (own := seen.report.pooled_clients) is not None and own.is_full:
             message = f"{name} refuses pooled clients, because too many are pinned to a server connection"
             yield Finding("sessions.pool_pinned", "degraded", name, message, _UNPIN, application=True)
-    leader = heard.get(present.state.leader or "")
+    leader = heard.get(status.state.leader or "")
     if leader is None or leader.report.pooled_clients is None:
         return
     pinned = Counter[tuple[str, str]]()
@@ -53,8 +53,8 @@ def findings(present: CurrentStatus) -> Iterator[Finding]:
                 yield Finding("sessions.pool_pinned", "degraded", name, message, _UNPIN, application=True)
 
 
-def metrics(page: "Page", present: CurrentStatus) -> None:
-    if (clients := present.published.report.pooled_clients) is None:
+def metrics(page: "Page", status: CurrentStatus) -> None:
+    if (clients := status.snapshot.report.pooled_clients) is None:
         return
     pinned = "The pooled clients that keep their connection to this member."
     page.rows("appliance_pooled_clients_pinned", "gauge", pinned, _rows(clients.pinned))

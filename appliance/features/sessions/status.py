@@ -19,22 +19,22 @@ _NOT_POOLED = "each pooled client needs its own server connection"
 _PRINTED = "run PgBouncer 1.24 or later with the output of `appliance config pgbouncer`, without a pool_mode"
 
 
-def _running(present: CurrentStatus) -> list[Report]:
-    return [seen.report for _, seen in sorted(present.heard().items()) if seen.report.in_recovery is not None]
+def _running(status: CurrentStatus) -> list[Report]:
+    return [seen.report for _, seen in sorted(status.heard().items()) if seen.report.in_recovery is not None]
 
 
-def _routers(present: CurrentStatus, field: str) -> int:
+def _routers(status: CurrentStatus, field: str) -> int:
     """Return how many routers have the property. Each member counts those that are connected to it."""
-    return max((getattr(each.routers, field) for each in _running(present) if each.routers is not None), default=0)
+    return max((getattr(each.routers, field) for each in _running(status) if each.routers is not None), default=0)
 
 
-def view(present: CurrentStatus) -> PooledSessionsView:
-    by_choice = ("pooled_sessions is off",) if present.policy.pooled_sessions == "off" else ()
-    outdated = _routers(present, "unprotected")
+def view(status: CurrentStatus) -> PooledSessionsView:
+    by_choice = ("pooled_sessions is off",) if status.policy.pooled_sessions == "off" else ()
+    outdated = _routers(status, "unprotected")
     of_routers = (f"{counted(outdated, 'router')} of an earlier release",) if outdated else ()
-    clients = of_cluster(present)
+    clients = of_cluster(status)
     return PooledSessionsView(
-        mode=present.policy.pooled_sessions,
+        mode=status.policy.pooled_sessions,
         routers_unprotected=by_choice or of_routers,
         poolers_unprotected=by_choice,
         pinned=clients.pinned,
@@ -42,33 +42,33 @@ def view(present: CurrentStatus) -> PooledSessionsView:
     )
 
 
-def findings(present: CurrentStatus) -> Iterator[Finding]:
-    for name, seen in sorted(present.heard().items()):
+def findings(status: CurrentStatus) -> Iterator[Finding]:
+    for name, seen in sorted(status.heard().items()):
         if reason := seen.report.pooler_closed:
             message = f"the PgBouncer of {name} refuses its clients, which would share their sessions: {reason}"
             yield Finding("sessions.pooler_closed", "degraded", name, message, _PRINTED)
 
 
-def notices(present: CurrentStatus) -> Iterator[Finding]:
-    if present.policy.pooled_sessions == "off":
+def notices(status: CurrentStatus) -> Iterator[Finding]:
+    if status.policy.pooled_sessions == "off":
         return
-    if outdated := _routers(present, "unprotected"):
+    if outdated := _routers(status, "unprotected"):
         message = f"the pooled clients of {counted(outdated, 'router')} share their settings, role and locks"
         yield Finding("sessions.unprotected", "advice", "", message, "upgrade the routers")
-    yield from _not_pooled(present)
-    for report in _running(present) if members_need_module(present.state, present.policy, present.heard()) else ():
+    yield from _not_pooled(status)
+    for report in _running(status) if members_need_module(status.state, status.policy, status.heard()) else ():
         if (module := report.session_module) is not None and module.pins and module.problem:
             message = f"{report.node} will lose the session module at its next restart: {module.problem}"
             yield Finding("sessions.module_unusable", "advice", report.node, message, f"run `{BUILD}` there as root")
 
 
-def _not_pooled(present: CurrentStatus) -> Iterator[Finding]:
-    routers = _routers(present, "not_pooled")
-    poolers = [report for report in _running(present) if report.pooler_limit]
-    leader = next((report for report in _running(present) if report.node == present.state.leader), None)
+def _not_pooled(status: CurrentStatus) -> Iterator[Finding]:
+    routers = _routers(status, "not_pooled")
+    poolers = [report for report in _running(status) if report.pooler_limit]
+    leader = next((report for report in _running(status) if report.node == status.state.leader), None)
     module = None if leader is None else leader.session_module
     if (routers or poolers) and module is not None and not module.pins:
-        message = f"{_NOT_POOLED}: {present.state.leader} runs without the session module"
+        message = f"{_NOT_POOLED}: {status.state.leader} runs without the session module"
         yield Finding("sessions.not_pooled", "advice", "", message, HINT)
         return
     if routers:
@@ -79,7 +79,7 @@ def _not_pooled(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("sessions.not_pooled", "advice", report.node, message, _PRINTED)
 
 
-def metrics(page: "Page", present: CurrentStatus) -> None:
-    seen = present.published.report.session_module
+def metrics(page: "Page", status: CurrentStatus) -> None:
+    seen = status.snapshot.report.session_module
     loaded = None if seen is None else seen.loaded
     page.gauge("appliance_session_module", "1 if this member's PostgreSQL has loaded the session module.", loaded)

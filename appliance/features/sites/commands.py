@@ -16,7 +16,7 @@ _STOPPED = "State that this site is powered off. The cluster cannot verify that.
 @app.command()
 @run_options("300s")
 def switchover(
-    manner: RunOptions,
+    options: RunOptions,
     site: Annotated[
         str | None, typer.Argument(metavar="SITE", help="Make this site the primary site, like --to.")
     ] = None,
@@ -36,13 +36,15 @@ def switchover(
     names = {name for name in (site, to) if name is not None}
     if len(names) != 1:
         raise CommandError(Code.USAGE, "name one site to become the primary site, with --to SITE")
-    cli.switchover(named("--to", names.pop()), reason, manner, allow_unfit=allow_unfit, allow_slot_loss=allow_slot_loss)
+    cli.switchover(
+        named("--to", names.pop()), reason, options, allow_unfit=allow_unfit, allow_slot_loss=allow_slot_loss
+    )
 
 
 @app.command()
 @run_options("300s")
 def promote(
-    manner: RunOptions,
+    options: RunOptions,
     allow_data_loss: Annotated[
         bool, typer.Option("--allow-data-loss", help="Accept the loss of the commits that have not arrived here.")
     ] = False,
@@ -56,13 +58,13 @@ def promote(
     """
     from appliance.features.sites import cli
 
-    cli.promote(stopped, reason, manner, allow_data_loss=allow_data_loss)
+    cli.promote(stopped, reason, options, allow_data_loss=allow_data_loss)
 
 
 @app.command()
 @run_options("300s")
 def resume(
-    manner: RunOptions, stopped: Annotated[str, typer.Option(metavar="SITE", help=_STOPPED)], reason: Reason = ""
+    options: RunOptions, stopped: Annotated[str, typer.Option(metavar="SITE", help=_STOPPED)], reason: Reason = ""
 ) -> None:
     """Start the primary while the other site is stopped.
 
@@ -71,7 +73,7 @@ def resume(
     """
     from appliance.features.sites import cli
 
-    cli.resume(named("--stopped", stopped), reason, manner)
+    cli.resume(named("--stopped", stopped), reason, options)
 
 
 def arbiter(

@@ -31,18 +31,18 @@ class SiteResumeBody(ReasonBody):
 
 
 @router.post("/switchover", response_model=None, responses=ORDERED)
-async def switch_site(asked: Submitted, body: SiteSwitchoverBody) -> JSONResponse:
+async def switch_site(submission: Submitted, body: SiteSwitchoverBody) -> JSONResponse:
     """Start making the standby site the primary site, without data loss. Either site takes this request."""
-    return await submit_order(asked, SiteSwitchover(body.to, body.allow_unfit, body.allow_slot_loss), body.reason)
+    return await submit_order(submission, SiteSwitchover(body.to, body.allow_unfit, body.allow_slot_loss), body.reason)
 
 
 @router.post("/promote", response_model=None, responses=ORDERED)
-async def promote_site(asked: Submitted, body: SitePromotionBody) -> JSONResponse:
+async def promote_site(submission: Submitted, body: SitePromotionBody) -> JSONResponse:
     """Start making this standby site the primary site, with the WAL that it has."""
-    return await submit_order(asked, ForceRequest(promote=True, stopped=body.stopped), body.reason)
+    return await submit_order(submission, ForceRequest(promote=True, stopped=body.stopped), body.reason)
 
 
 @router.post("/resume", response_model=None, responses=ORDERED)
-async def resume_site(asked: Submitted, body: SiteResumeBody) -> JSONResponse:
+async def resume_site(submission: Submitted, body: SiteResumeBody) -> JSONResponse:
     """Let this primary site accept writes without a confirmation from the other site."""
-    return await submit_order(asked, ForceRequest(promote=False, stopped=body.stopped), body.reason)
+    return await submit_order(submission, ForceRequest(promote=False, stopped=body.stopped), body.reason)

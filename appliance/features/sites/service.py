@@ -63,16 +63,20 @@ class SiteService(Service):
         problem, hint = self._passwords.problem, "see `appliance link status`; this member keeps trying"
         return (Alert("link.passwords", f"cannot fetch the passwords: {problem}", hint),) if problem else ()
 
-    def plan(self, shown: NodeSnapshot) -> Iterator[Job]:
-        state = shown.state
-        own = progress_of(state, self._reports()) if state.site is not None and shown.raft.role == "leader" else None
+    def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
+        state = snapshot.state
+        own = progress_of(state, self._reports()) if state.site is not None and snapshot.raft.role == "leader" else None
         news = own and (own.confirms, own.objection, own.passwords_at, state.config.version, facts.copied(state))
         self._links.announce(state, news)
-        watcher, peer = self._watcher(state), shown.seen.linked.site.peer
+        watcher, peer = self._watcher(state), snapshot.observation.linked.site.peer
         is_down = watcher is not None and watcher.seen().silent_s > DOWN_S
-        if is_down and shown.seen.me.role is not NodeRole.WITNESS and (source := peer_source(state)) is not None:
+        if (
+            is_down
+            and snapshot.observation.me.role is not NodeRole.WITNESS
+            and (source := peer_source(state)) is not None
+        ):
             yield Job("probe", partial(self._probe, source.addresses, state.system_identifier), _PROBE_LIMIT_S)
-        if watcher is None or not follows(state) or shown.seen.me.role is NodeRole.WITNESS:
+        if watcher is None or not follows(state) or snapshot.observation.me.role is NodeRole.WITNESS:
             self._passwords.discard()
             return
         if (found := self._passwords.take(watcher)) is not None:
@@ -95,15 +99,15 @@ class SiteService(Service):
 
     def question(self, link: Link, watch: Watch) -> Watch:
         """A site without a quorum asks for no confirmation, so that the other one can take over."""
-        shown, view = self.runtime.snapshot, self._cluster.view()
-        if shown is None or view.state.site is None:
+        snapshot, view = self.runtime.snapshot, self._cluster.view()
+        if snapshot is None or view.state.site is None:
             return watch
-        present = CurrentStatus.at(shown, boottime_s())
-        watch = replace(watch, current=present.in_contact(shown.policy.ttl_s))
+        status = CurrentStatus.at(snapshot, boottime_s())
+        watch = replace(watch, current=status.in_contact(snapshot.policy.ttl_s))
         if link.kind is not LinkKind.ARBITER:
             return facts.in_watch(view.state, watch)
         if not follows(view.state):
-            return replace(watch, position=progress_of(shown.state, present.heard()).furthest)
+            return replace(watch, position=progress_of(snapshot.state, status.heard()).furthest)
         return replace(
             watch,
             takes_over=view.is_leader and takes_over(view.state, self._reports(), self._lease.of_site(view.state)),
@@ -130,9 +134,9 @@ class SiteService(Service):
             why = unable(state, reports, self._lease.of_site(state)) if follows(state) else ""
             progress = replace(progress_of(state, reports), no_takeover=why and f"is not ready: {why}")
             progress = replace(progress, slots=facts.slots_of(state, reports, answer.card.index))
-            if (shown := self.runtime.snapshot) is not None:
-                present = CurrentStatus.at(replace(shown, state=state), boottime_s())
-                progress = replace(progress, kept=kept_here(present))
+            if (snapshot := self.runtime.snapshot) is not None:
+                status = CurrentStatus.at(replace(snapshot, state=state), boottime_s())
+                progress = replace(progress, kept=kept_here(status))
             return facts.in_answer(state, watch, replace(answer, confirmed=confirmed, progress=progress))
 
         return complete

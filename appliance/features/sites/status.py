@@ -20,8 +20,8 @@ from appliance.status.feature_views import FailoverView, SiteView
 from appliance.status.snapshot import Finding
 
 
-def site_view(present: CurrentStatus) -> SiteView | None:
-    state, site, linked = present.state, present.state.site, present.published.seen.linked
+def site_view(status: CurrentStatus) -> SiteView | None:
+    state, site, linked = status.state, status.state.site, status.snapshot.observation.linked
     if site is None:
         return None
     card, peer = heard_card(state, linked), linked.site.peer if is_up(state, linked) else None
@@ -31,50 +31,50 @@ def site_view(present: CurrentStatus) -> SiteView | None:
         owner=site.term.owner,
         term=site.term.number,
         cause=site.term.cause.value,
-        change=_change(present),
+        change=_change(status),
         peer_ready=None if peer is None or (peer.outdated and follows(state)) else not peer.objection,
         peer_problem="" if peer is None else peer.objection,
-        lag_bytes=_lag_bytes(present, peer),
+        lag_bytes=_lag_bytes(status, peer),
         failed_switchover=(card.failed if card is not None else None) if follows(state) else site.failed,
-        failover=_failover(present),
-        differences=_differences(present),
+        failover=_failover(status),
+        differences=_differences(status),
     )
 
 
-def _lag_bytes(present: CurrentStatus, peer: Progress | None) -> int | None:
+def _lag_bytes(status: CurrentStatus, peer: Progress | None) -> int | None:
     """Compare current positions only. The standby leader also measures its lag itself, with SQL on its source."""
-    state, own = present.state, progress_of(present.state, present.heard())
+    state, own = status.state, progress_of(status.state, status.heard())
     if peer is None or own.outdated:
         return None
     if not peer.outdated:
         ahead, behind = (peer, own) if follows(state) else (own, peer)
         return lacking_bytes(state, ahead.position, behind.position)
-    seen = present.heard().get(state.standby_leader or "")
+    seen = status.heard().get(state.standby_leader or "")
     if seen is None or seen.report.source_lag_bytes is None or not (seen.report.source and seen.report.source.writable):
         return None
     return seen.report.source_lag_bytes + seen.report.replay_backlog_bytes
 
 
-def _change(present: CurrentStatus) -> Literal["", "switchover", "yielding", "waiting", "promoting"]:
-    state, site = present.state, present.state.site
+def _change(status: CurrentStatus) -> Literal["", "switchover", "yielding", "waiting", "promoting"]:
+    state, site = status.state, status.state.site
     assert site is not None
-    card = heard_card(state, present.published.seen.linked)
-    if site.handover or (card is not None and card.handover and is_up(state, present.published.seen.linked)):
+    card = heard_card(state, status.snapshot.observation.linked)
+    if site.handover or (card is not None and card.handover and is_up(state, status.snapshot.observation.linked)):
         return "switchover"
     if yields(state):
         return "yielding"
     return "waiting" if site.waits else "promoting" if state.standby is not None and not follows(state) else ""
 
 
-def _failover(present: CurrentStatus) -> FailoverView:
-    state, terms, linked = present.state, present.policy.site_failover, present.published.seen.linked
-    left_s = linked.site.left_s - present.age_s if bound(state) is not None and not follows(state) else None
+def _failover(status: CurrentStatus) -> FailoverView:
+    state, terms, linked = status.state, status.policy.site_failover, status.snapshot.observation.linked
+    left_s = linked.site.left_s - status.age_s if bound(state) is not None and not follows(state) else None
     left_s = None if left_s is None else round(min(max(0.0, left_s), 1e9), 3)
     if terms is None:
         return FailoverView("off", "", None, None, left_s)
-    detail = not_agreed(state, present.policy, linked)
+    detail = not_agreed(state, status.policy, linked)
     if not detail and follows(state):
-        detail = unable(state, present.heard(), linked)
+        detail = unable(state, status.heard(), linked)
     elif not detail and state.site is not None:
         peer = linked.site.peer if is_up(state, linked) else None
         objection = "does not answer" if peer is None else peer.objection or peer.no_takeover
@@ -82,9 +82,9 @@ def _failover(present: CurrentStatus) -> FailoverView:
     return FailoverView("not_ready" if detail else "ready", detail, terms.after_s, terms.maximum_loss_bytes, left_s)
 
 
-def _differences(present: CurrentStatus) -> Mapping[str, tuple[str, ...]]:
-    own, theirs = site_card(present.state), peer_card(present.state)
-    if own is None or theirs is None or not theirs.ttl_s or not present.state.initialised:
+def _differences(status: CurrentStatus) -> Mapping[str, tuple[str, ...]]:
+    own, theirs = site_card(status.state), peer_card(status.state)
+    if own is None or theirs is None or not theirs.ttl_s or not status.state.initialised:
         return {}
     pairs = {
         name: (own.parameters.get(name, ""), theirs.parameters.get(name, ""))
@@ -93,12 +93,12 @@ def _differences(present: CurrentStatus) -> Mapping[str, tuple[str, ...]]:
     return {name: pair for name, pair in pairs.items() if pair[0] != pair[1]}
 
 
-def site_findings(present: CurrentStatus) -> Iterator[Finding]:
-    state, view = present.state, site_view(present)
+def site_findings(status: CurrentStatus) -> Iterator[Finding]:
+    state, view = status.state, site_view(status)
     if view is None:
         return
     peer = view.peer
-    if _has_primary(present) and not view.change and (other := _second_primary(present)):
+    if _has_primary(status) and not view.change and (other := _second_primary(status)):
         hint = "stop one of the sites now, or repair the link; the site with the lower term then gives up its commits"
         yield Finding("site.two_primaries", "critical", "", f"site {peer} also accepts writes: {other}", hint)
     if view.change == "waiting":
@@ -106,8 +106,8 @@ def site_findings(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("site.waiting", "critical", "", f"the promotion waits until {peer} has stopped its primary", hint)
     elif (
         view.role == "primary"
-        and not _has_primary(present)
-        and (why := unconfirmed(state, present.published.seen, present.policy))
+        and not _has_primary(status)
+        and (why := unconfirmed(state, status.snapshot.observation, status.policy))
     ):
         command = "resume" if state.standby is None else "promote --allow-data-loss"
         hint = f"restore the link; or, if {peer} is powered off, run `appliance site {command} --stopped {peer}`"
@@ -118,18 +118,18 @@ def site_findings(present: CurrentStatus) -> Iterator[Finding]:
     if view.failover.state == "not_ready" and not view.change:
         message = f"there would be no automatic site failover: {view.failover.detail}"
         yield Finding("site.failover_not_ready", "degraded", "", message, "see `appliance link status` in both sites")
-    if place := _arbiters_site(present):
+    if place := _arbiters_site(status):
         message = f"the arbiter shares a host or a zone with site {place}, so it may be lost together with that site"
         yield Finding("site.arbiter_misplaced", "degraded", "", message, "move the arbiter to a third place")
 
 
-def _second_primary(present: CurrentStatus) -> str:
+def _second_primary(status: CurrentStatus) -> str:
     """Skip the last report of a former standby leader, which describes the time before the promotion."""
-    return reached_primary({name: seen for name, seen in present.heard().items() if seen.report.source is None})
+    return reached_primary({name: seen for name, seen in status.heard().items() if seen.report.source is None})
 
 
-def _has_primary(present: CurrentStatus) -> bool:
-    seen = present.heard().get(present.state.primary or "")
+def _has_primary(status: CurrentStatus) -> bool:
+    seen = status.heard().get(status.state.primary or "")
     return seen is not None and seen.report.in_recovery is False
 
 
@@ -138,8 +138,8 @@ def _places(members: Mapping[str, Addresses]) -> set[tuple[str, str]]:
     return hosts | {("zone", member.zone) for member in members.values() if member.zone}
 
 
-def _arbiters_site(present: CurrentStatus) -> str:
-    state = present.state
+def _arbiters_site(status: CurrentStatus) -> str:
+    state = status.state
     arbiter, peer = link_of(state, LinkKind.ARBITER), link_of(state, LinkKind.SITE)
     if arbiter is None or arbiter.card is None or peer is None or peer.card is None:
         return ""
@@ -148,23 +148,23 @@ def _arbiters_site(present: CurrentStatus) -> str:
     return next((name for name, members in sites.items() if there & _places(members)), "")
 
 
-def site_notices(present: CurrentStatus) -> Iterator[Finding]:
-    site = present.state.site
-    if site is None and present.policy.site_failover is not None:
+def site_notices(status: CurrentStatus) -> Iterator[Finding]:
+    site = status.state.site
+    if site is None and status.policy.site_failover is not None:
         hint = "link a second site and an arbiter; see `appliance link invite`"
         yield Finding("site.unlinked", "advice", "", "site_failover is set, but no other site is linked", hint)
-    if site is not None and (names := ", ".join(_differences(present))):
+    if site is not None and (names := ", ".join(_differences(status))):
         hint = "parameters are not shared; set the same values in both sites before a site switchover"
         yield Finding("site.parameters", "advice", "", f"{names}: not the same as in site {site.peer}", hint)
-    linked = present.published.seen.linked
-    peer = linked.site.peer if is_up(present.state, linked) else None
-    if conflict := settings.conflict(present.state) or (peer.conflict if peer is not None else ""):
+    linked = status.snapshot.observation.linked
+    peer = linked.site.peer if is_up(status.state, linked) else None
+    if conflict := settings.conflict(status.state) or (peer.conflict if peer is not None else ""):
         hint = "make the change in the primary site, or remove it in the standby site"
         yield Finding("site.settings", "advice", "", conflict, hint)
 
 
-def site_metrics(page: Page, present: CurrentStatus) -> None:
-    view = site_view(present)
+def site_metrics(page: Page, status: CurrentStatus) -> None:
+    view = site_view(status)
     if view is None:
         return
     page.gauge("appliance_site_primary", "1 if this site owns the term.", view.role == "primary")

@@ -22,14 +22,14 @@ def listed(output: Format) -> None:
     emit(slots, table, output, text=text)
 
 
-def change(what: str, name: str, body: Document, manner: RunOptions) -> None:
+def change(what: str, name: str, body: Document, options: RunOptions) -> None:
     if not re.fullmatch(r"[a-z0-9_]{1,63}", name):
         raise CommandError(Code.USAGE, f"{name!r} is not a valid slot name; see `appliance slots`")
     question = (
         f"{what.capitalize()} slot {name} on all members? Its consumer loses the changes that it has not received."
     )
     asked = ChangeRequest(f"slots {what}", f"{_PATH}/{name}/{what}", body, question)
-    answer = request(connect(), asked, manner)
+    answer = request(connect(), asked, options)
     if answer is not None:
         done = "is dropped on all members" if what == "drop" else "is being created again; see `appliance slots`"
-        emit(answer.body, Table(["SLOT"], [[name]]), manner.output, text=[f"✓ slot {name} {done}"])
+        emit(answer.body, Table(["SLOT"], [[name]]), options.output, text=[f"✓ slot {name} {done}"])

@@ -27,20 +27,20 @@ def listed(context: typer.Context, output: Output = Format.TABLE) -> None:
 
 @app.command()
 @run_options()
-def drop(manner: RunOptions, name: _Name, force: _Force = False, reason: Reason = "") -> None:
+def drop(options: RunOptions, name: _Name, force: _Force = False, reason: Reason = "") -> None:
     """Drop a logical slot on all members."""
     from appliance.features.slots import cli
 
-    cli.change("drop", name, {"force": force, "reason": reason}, manner)
+    cli.change("drop", name, {"force": force, "reason": reason}, options)
 
 
 @app.command()
 @run_options()
-def reset(manner: RunOptions, name: _Name, force: _Force = False, reason: Reason = "") -> None:
+def reset(options: RunOptions, name: _Name, force: _Force = False, reason: Reason = "") -> None:
     """Create a logical slot again at the current position.
 
     The consumer misses all changes that it has not received, so it usually needs a new initial copy.
     """
     from appliance.features.slots import cli
 
-    cli.change("reset", name, {"force": force, "reason": reason}, manner)
+    cli.change("reset", name, {"force": force, "reason": reason}, options)

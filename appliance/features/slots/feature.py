@@ -9,7 +9,7 @@ FEATURE = Feature(
         snapshot.state.logical_slots.kept
         or snapshot.state.logical_slots.reset
         or snapshot.policy.logical.declared
-        or snapshot.seen.logical.present
+        or snapshot.observation.logical.present
         or any(other.report.logical and other.report.logical.creating for other in snapshot.reports.values())
     ),
     operations={"drop_slot": ".rules.admission:SPEC"},

@@ -52,23 +52,23 @@ _REASONS: Mapping[Readiness, tuple[str, str]] = {
 }
 
 
-def _reported(present: CurrentStatus) -> dict[str, tuple[Report | None, Mapping[str, CopySeen]]]:
+def _reported(status: CurrentStatus) -> dict[str, tuple[Report | None, Mapping[str, CopySeen]]]:
     """Return the report and the copies by ID of each member that has or should have some."""
-    heard, found = present.heard(), dict[str, tuple[Report | None, Mapping[str, CopySeen]]]()
+    heard, found = status.heard(), dict[str, tuple[Report | None, Mapping[str, CopySeen]]]()
     major = max((seen.report.server_version for seen in heard.values()), default=0) // 10000
-    for name in sorted(present.state.members):
+    for name in sorted(status.state.members):
         report = heard[name].report if name in heard else None
         copies = {copy.id: copy for copy in report.logical.copies} if report and report.logical else {}
-        if copies or keeps_copies(present.state, name, major):
+        if copies or keeps_copies(status.state, name, major):
             found[name] = (report, copies)
     return found
 
 
-def logical_views(present: CurrentStatus) -> Iterator[LogicalSlotView]:
-    state = present.state
+def logical_views(status: CurrentStatus) -> Iterator[LogicalSlotView]:
+    state = status.state
     if not state.logical_slots.kept or state.appointment is None:
         return
-    reported = _reported(present)
+    reported = _reported(status)
     for name, kept in sorted(state.logical_slots.kept.items()):
         found = {
             m: (report, copies[kept.id]) for m, (report, copies) in reported.items() if report and kept.id in copies
@@ -85,7 +85,7 @@ def logical_views(present: CurrentStatus) -> Iterator[LogicalSlotView]:
             two_phase=kept.spec.two_phase or any(copy.two_phase for _, copy in found.values()),
             read_on=next((member for member, (_, copy) in found.items() if copy.read), None),
             confirmed_lsn=format_lsn(lsn) if lsn else None,
-            lag_bytes=present.lag_bytes(lsn),
+            lag_bytes=status.lag_bytes(lsn),
             retained_bytes=max((c.retained_bytes for c in members if c.retained_bytes is not None), default=None),
             held_back=any(copy.held_back for _, copy in found.values()),
             lost=lost,
@@ -93,9 +93,9 @@ def logical_views(present: CurrentStatus) -> Iterator[LogicalSlotView]:
         )
 
 
-def is_read(present: CurrentStatus, view: LogicalSlotView) -> bool | None:
+def is_read(status: CurrentStatus, view: LogicalSlotView) -> bool | None:
     """Return None if the consumer may be reading on a primary that has not reported."""
-    unknown = any(copy.state == "unknown" and copy.member == present.state.primary for copy in view.members)
+    unknown = any(copy.state == "unknown" and copy.member == status.state.primary for copy in view.members)
     return None if view.read_on is None and unknown else view.read_on is not None
 
 
@@ -114,17 +114,17 @@ def _copy_view(member: str, found: tuple[Report, CopySeen] | None, *, lost: bool
     )
 
 
-def logical_findings(present: CurrentStatus) -> Iterator[Finding]:
+def logical_findings(status: CurrentStatus) -> Iterator[Finding]:
     """Group the slots that are not ready by member and reason, because there may be hundreds."""
     waiting: dict[tuple[str, str, str], list[str]] = {}
-    if len(present.state.logical_slots.kept) >= KEPT_LIMIT:
+    if len(status.state.logical_slots.kept) >= KEPT_LIMIT:
         message = f"{KEPT_LIMIT} logical slots are kept, and further ones do not survive a failover"
         yield Finding("slot.too_many", "degraded", "", message, "drop slots, or list some in ignore_slots")
-    for view in logical_views(present):
-        if not follows(present.state):
-            yield from _about_slot(present, view, present.state.logical_slots.kept[view.name])
+    for view in logical_views(status):
+        if not follows(status.state):
+            yield from _about_slot(status, view, status.state.logical_slots.kept[view.name])
         for copy in () if view.lost or is_table_sync(view.name) else view.members:
-            if copy.state != "ready" and (copy.reason or _is_up(present, copy.member)):
+            if copy.state != "ready" and (copy.reason or _is_up(status, copy.member)):
                 waiting.setdefault((copy.member, copy.reason, copy.detail), []).append(view.name)
     for (member, reason, detail), names in sorted(waiting.items()):
         more = f" and {len(names) - _NAMES_SHOWN} more" if len(names) > _NAMES_SHOWN else ""
@@ -134,20 +134,20 @@ def logical_findings(present: CurrentStatus) -> Iterator[Finding]:
         yield Finding("slot.not_ready", "degraded", member, message, hint)
 
 
-def _is_up(present: CurrentStatus, member: str) -> bool:
+def _is_up(status: CurrentStatus, member: str) -> bool:
     """A member that is down has findings of its own."""
-    seen = present.heard().get(member)
+    seen = status.heard().get(member)
     return seen is not None and seen.report.in_recovery is not None
 
 
-def _about_slot(present: CurrentStatus, view: LogicalSlotView, kept: KeptSlot) -> Iterator[Finding]:
-    name, declared = view.name, present.policy.logical.declared.get(view.name)
+def _about_slot(status: CurrentStatus, view: LogicalSlotView, kept: KeptSlot) -> Iterator[Finding]:
+    name, declared = view.name, status.policy.logical.declared.get(view.name)
     again = f"run `appliance slots reset {name}`, and give the consumer a new initial copy"
     drop = f"`appliance config set slots.{name}=null` and " * (declared is not None) + f"`appliance slots drop {name}`"
     if view.lost:
         message = f"no member has a valid copy of logical slot {name}, so its consumer cannot continue"
         yield Finding("slot.lost", "degraded", "", message, f"{again}; or run {drop}")
-    if is_read(present, view) is False and any(name in seen.report.slot_wal for seen in present.heard().values()):
+    if is_read(status, view) is False and any(name in seen.report.slot_wal for seen in status.heard().values()):
         message = f"logical slot {name} has no consumer, and retains {size(view.retained_bytes or 0)} of WAL"
         hint = f"start its consumer, or run {drop}; it is invalidated before a disk is full"
         yield Finding("slot.unused", "degraded", "", message, hint)
@@ -156,14 +156,14 @@ def _about_slot(present: CurrentStatus, view: LogicalSlotView, kept: KeptSlot) -
         message = f"logical slot {name} has {actual}, unlike slots.{name}"
         yield Finding("slot.mismatch", "degraded", "", message, f"correct the configuration, or {again}")
     with suppress(ValueError):
-        if present.published.wall_time - datetime.fromisoformat(kept.recreated_at).timestamp() < _RECREATED_S:
+        if status.snapshot.wall_time - datetime.fromisoformat(kept.recreated_at).timestamp() < _RECREATED_S:
             message = f"logical slot {name} was created again at {kept.recreated_at}, on a member that had no copy"
             yield Finding("slot.recreated", "degraded", "", message, "its consumer may have a gap: compare its data")
 
 
-def logical_checks(present: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
-    version = present.published.report.server_version
-    if not present.state.logical_slots.kept or not version:
+def logical_checks(status: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
+    version = status.snapshot.report.server_version
+    if not status.state.logical_slots.kept or not version:
         return
     major, minor = divmod(version, 10000)
     problem = ""

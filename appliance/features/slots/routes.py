@@ -32,17 +32,17 @@ class SlotBody(ReasonBody):
 @router.get("/slots", response_model=LogicalSlots, dependencies=[Depends(fresh_enough)])
 async def list_slots(dispatcher: AtDesk) -> JSONResponse:
     """List the logical slots, with their lag and their readiness on each member."""
-    present = CurrentStatus.at(dispatcher.gateway.published(), dispatcher.gateway.now_s())
-    return answer(LogicalSlots(tuple(logical_views(present))))
+    status = CurrentStatus.at(dispatcher.gateway.snapshot(), dispatcher.gateway.now_s())
+    return answer(LogicalSlots(tuple(logical_views(status))))
 
 
 @router.post("/slots/{name}/drop", response_model=None, responses=RECORDED)
-async def drop_slot(name: _Name, asked: Submitted, body: SlotBody = SlotBody()) -> JSONResponse:
+async def drop_slot(name: _Name, submission: Submitted, body: SlotBody = SlotBody()) -> JSONResponse:
     """Drop a logical slot on all members."""
-    return await record(asked, DropSlot(name, False, body.force), body.reason)
+    return await record(submission, DropSlot(name, False, body.force), body.reason)
 
 
 @router.post("/slots/{name}/reset", response_model=None, responses=RECORDED)
-async def reset_slot(name: _Name, asked: Submitted, body: SlotBody = SlotBody()) -> JSONResponse:
+async def reset_slot(name: _Name, submission: Submitted, body: SlotBody = SlotBody()) -> JSONResponse:
     """Create a logical slot again at the current position. Its consumer misses the changes before that."""
-    return await record(asked, DropSlot(name, True, body.force), body.reason)
+    return await record(submission, DropSlot(name, True, body.force), body.reason)

@@ -22,7 +22,7 @@ _RECHECK_S = 10.0
 """The standby leader notices within this time that a source has been repaired."""
 
 
-def promote(reason: str, manner: RunOptions, *, allow_data_loss: bool = False) -> None:
+def promote(reason: str, options: RunOptions, *, allow_data_loss: bool = False) -> None:
     view, held = connect().cluster(), connect().read(_PATH)
     _expect_no_link("promote-cluster", view)
     standby, section = view.get("standby"), held["document"].get(SECTION)
@@ -33,32 +33,32 @@ def promote(reason: str, manner: RunOptions, *, allow_data_loss: bool = False) -
     force = ChangeRequest("promote-cluster", _FORCE_PATH, {"reason": reason}, f"Unreadable WAL is lost. {question}")
     if standby is not None and section and not allow_data_loss:
         with suppress(CommandError):  # the request is then refused, with the reason
-            wait_until("the source", lambda now: not _missing(now), replace(manner, timeout_s=_RECHECK_S))
-        if not _change("promote-cluster", held, None, question, reason, manner):
+            wait_until("the source", lambda now: not _missing(now), replace(options, timeout_s=_RECHECK_S))
+        if not _change("promote-cluster", held, None, question, reason, options):
             return
     elif standby is not None and section:
-        if request(connect(), force, manner) is None:
+        if request(connect(), force, options) is None:
             return
-        manner = replace(manner, yes=True)
-    view, lost = wait_until("the promotion", lambda now: _has_stopped(now, force, forces=allow_data_loss), manner), []
+        options = replace(options, yes=True)
+    view, lost = wait_until("the promotion", lambda now: _has_stopped(now, force, forces=allow_data_loss), options), []
     if _is_stalled(view):
         if not allow_data_loss:
-            _await_repair(view, manner)
-        elif not _accept_loss(force, manner, has_begun=bool(section)):
+            _await_repair(view, options)
+        elif not _accept_loss(force, options, has_begun=bool(section)):
             return
         else:
             lost = [f"! data loss was accepted: {_missing(view)}"]
-        view = wait_until("the promotion", is_writable, manner)
+        view = wait_until("the promotion", is_writable, options)
     lost += [f"! {problem['message']}" for problem in view["problems"] if problem["code"] == "slot.lost"]
     state = "accepts writes" if standby is not None else "is not a standby cluster, so nothing was changed"
     line = f"✓ cluster {view['name']} {state}: primary {view['primary']}, timeline {view['timeline']}"
-    emit(view, Table(["CLUSTER", "PRIMARY"], [[view["name"], view["primary"]]]), manner.output, text=[line, *lost])
+    emit(view, Table(["CLUSTER", "PRIMARY"], [[view["name"], view["primary"]]]), options.output, text=[line, *lost])
 
 
-def _accept_loss(force: ChangeRequest, manner: RunOptions, *, has_begun: bool) -> bool:
+def _accept_loss(force: ChangeRequest, options: RunOptions, *, has_begun: bool) -> bool:
     """Return False after a dry run. Once this command has begun the promotion, no error may read as a refusal."""
     try:
-        return request(connect(), force, manner) is not None
+        return request(connect(), force, options) is not None
     except CommandError as error:
         if not has_begun:
             raise
@@ -82,9 +82,9 @@ def _has_stopped(view: Document, force: ChangeRequest, *, forces: bool) -> bool:
     return is_writable(view) or _is_stalled(view)
 
 
-def _await_repair(view: Document, manner: RunOptions) -> None:
+def _await_repair(view: Document, options: RunOptions) -> None:
     try:
-        wait_until("the source", lambda now: not _is_stalled(now), replace(manner, timeout_s=_RECHECK_S))
+        wait_until("the source", lambda now: not _is_stalled(now), replace(options, timeout_s=_RECHECK_S))
     except CommandError as error:
         choices = [
             "It continues by itself once that is corrected.",
@@ -114,7 +114,7 @@ def is_writable(view: Document) -> bool:
     return view["primary"] and not view.get("standby") and opening.isdisjoint(p["code"] for p in view["problems"])
 
 
-def demote(section: Mapping[str, str], reason: str, manner: RunOptions) -> None:
+def demote(section: Mapping[str, str], reason: str, options: RunOptions) -> None:
     if not section.keys() & {"host", "restore_command"}:
         raise CommandError(Code.USAGE, "name the source with --host, --restore-command or both")
     view, held = connect().cluster(), connect().read(_PATH)
@@ -128,12 +128,12 @@ def demote(section: Mapping[str, str], reason: str, manner: RunOptions) -> None:
     before = held["document"].get(SECTION) or {}
     if dropped := sorted(before.keys() - wanted.keys()):
         question = f"This removes {', '.join(dropped)} from {SECTION}. {question}"
-    if before != wanted and not _change("demote-cluster", held, wanted, question, reason, manner):
+    if before != wanted and not _change("demote-cluster", held, wanted, question, reason, options):
         return
-    view = wait_until("the demotion", _is_following, manner)
+    view = wait_until("the demotion", _is_following, options)
     standby = view["standby"]
     line = f"✓ cluster {view['name']} is a standby cluster: leader {standby['leader']}, {source_words(standby)}"
-    emit(view, Table(["CLUSTER", "LEADER"], [[view["name"], standby["leader"]]]), manner.output, text=[line])
+    emit(view, Table(["CLUSTER", "LEADER"], [[view["name"], standby["leader"]]]), options.output, text=[line])
 
 
 def _is_following(view: Document) -> bool:
@@ -145,19 +145,19 @@ def _is_following(view: Document) -> bool:
 
 
 def _change(
-    what: str, held: Document, section: Mapping[str, object] | None, question: str, reason: str, manner: RunOptions
+    what: str, held: Document, section: Mapping[str, object] | None, question: str, reason: str, options: RunOptions
 ) -> bool:
     """Replace or remove the section. Return False after a dry run."""
     document = {key: value for key, value in held["document"].items() if key != SECTION}
     document |= {} if section is None else {SECTION: dict(section)}
     path = f"{_PATH}?{urlencode({'reason': reason or what})}"
     change = ChangeRequest(what, path, document, question, f'"{held["version"]}"', "PUT")
-    return request(connect(), change, manner) is not None
+    return request(connect(), change, options) is not None
 
 
-def wait_until(what: str, is_done: Callable[[Document], bool], manner: RunOptions) -> Document:
+def wait_until(what: str, is_done: Callable[[Document], bool], options: RunOptions) -> Document:
     """On timeout, fail with exit code 5. The cluster keeps trying."""
-    client, deadline, problems = connect(), Deadline(manner.timeout_s), []
+    client, deadline, problems = connect(), Deadline(options.timeout_s), []
     with waiting(f"waiting for {what}") as bar:
         while True:
             with suppress(CommandError):
@@ -168,6 +168,6 @@ def wait_until(what: str, is_done: Callable[[Document], bool], manner: RunOption
                     return view
                 problems = [problem["message"] for problem in view["problems"]]
             if deadline.passed:
-                message = f"{what} has not finished after {manner.timeout_s:g} s; see `appliance status`"
+                message = f"{what} has not finished after {options.timeout_s:g} s; see `appliance status`"
                 raise CommandError(Code.UNKNOWN, message, problems)
             time.sleep(LOOK_S)

@@ -9,7 +9,7 @@ from appliance.cli.options import Cluster, Reason, RunOptions, run_options
 
 @run_options("300s")
 def promote_cluster(
-    manner: RunOptions,
+    options: RunOptions,
     _cluster: Cluster = "",
     allow_data_loss: Annotated[
         bool, typer.Option("--allow-data-loss", help="Promote even if the source has WAL that cannot be fetched.")
@@ -24,12 +24,12 @@ def promote_cluster(
     """
     from appliance.features.standby import cli
 
-    cli.promote(reason, manner, allow_data_loss=allow_data_loss)
+    cli.promote(reason, options, allow_data_loss=allow_data_loss)
 
 
 @run_options("300s")
 def demote_cluster(
-    manner: RunOptions,
+    options: RunOptions,
     _cluster: Cluster = "",
     host: Annotated[
         str | None, typer.Option("--host", metavar="HOSTS", help="Follow this host, or one of several: pg1,pg2.")
@@ -53,4 +53,4 @@ def demote_cluster(
 
     given = {"host": host, "port": port, "restore_command": restore_command, "primary_slot_name": primary_slot_name}
     section = {key: value for key, value in given.items() if value is not None}
-    cli.demote(section, reason, manner)
+    cli.demote(section, reason, options)

@@ -5,9 +5,9 @@ from appliance.features.standby.status import standby_view
 from appliance.status.current import CurrentStatus
 
 
-def standby_metrics(page: Page, present: CurrentStatus) -> None:
-    view = standby_view(present)
-    follows = present.state.standby_leader is not None
+def standby_metrics(page: Page, status: CurrentStatus) -> None:
+    view = standby_view(status)
+    follows = status.state.standby_leader is not None
     page.gauge("appliance_standby_cluster", "1 if the cluster is a standby cluster, which has no primary.", follows)
     if view is not None:
         receives = view.receiving in {"stream", "archive"}

@@ -16,10 +16,10 @@ class ForcePromotionBody(Body):
 
 
 @router.post("/standby/force-promotion", response_model=DryRun, responses=RECORDED)
-async def force_promotion(asked: Submitted, body: ForcePromotionBody = ForcePromotionBody()) -> JSONResponse:
+async def force_promotion(submission: Submitted, body: ForcePromotionBody = ForcePromotionBody()) -> JSONResponse:
     """Promote a standby cluster although WAL of its source is missing.
 
     The first request starts the promotion, which fetches all readable WAL. If the status then reports
     `standby.incomplete`, a second request gives up the rest.
     """
-    return await record(asked, ForcePromotion(), body.reason)
+    return await record(submission, ForcePromotion(), body.reason)

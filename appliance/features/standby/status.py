@@ -11,11 +11,11 @@ from appliance.status.snapshot import Finding
 _ARCHIVE: dict[bool | None, Receiving] = {True: "archive", False: "nothing", None: "unknown"}
 
 
-def standby_view(present: CurrentStatus) -> StandbyView | None:
-    standby, leader = present.state.standby, present.state.standby_leader
+def standby_view(status: CurrentStatus) -> StandbyView | None:
+    standby, leader = status.state.standby, status.state.standby_leader
     if standby is None:
         return None
-    seen = present.heard().get(leader or "")
+    seen = status.heard().get(leader or "")
     if seen is None or seen.report.source is None:
         return StandbyView(standby.stage.value, leader, standby.source.addresses, "unknown", None, None, None)
     report, source = seen.report, seen.report.source
@@ -31,20 +31,20 @@ def standby_view(present: CurrentStatus) -> StandbyView | None:
     )
 
 
-def standby_findings(present: CurrentStatus) -> Iterator[Finding] | None:
+def standby_findings(status: CurrentStatus) -> Iterator[Finding] | None:
     """The election that ends a standby cluster is reported like any other."""
-    view = standby_view(present)
-    return None if view is None or view.stage == StandbyStage.ELECTING else _findings(present, view)
+    view = standby_view(status)
+    return None if view is None or view.stage == StandbyStage.ELECTING else _findings(status, view)
 
 
-def _findings(present: CurrentStatus, view: StandbyView) -> Iterator[Finding]:
-    name, seen = view.leader or "", present.heard().get(view.leader or "")
+def _findings(status: CurrentStatus, view: StandbyView) -> Iterator[Finding]:
+    name, seen = view.leader or "", status.heard().get(view.leader or "")
     doing = "check its node process" if seen is None else seen.report.progress or seen.report.doing
     stalled = seen is not None and seen.report.source is not None and seen.report.source.stalled
     if view.stage == StandbyStage.DEMOTING:
-        hint = "this is usually brief" + ("" if present.state.site else "; `appliance promote-cluster` cancels it")
+        hint = "this is usually brief" + ("" if status.state.site else "; `appliance promote-cluster` cancels it")
         yield Finding("standby.demoting", "critical", "", "the primary is stopping for a demotion", hint)
-    elif view.stage == StandbyStage.DRAINING and stalled and present.state.site is None:
+    elif view.stage == StandbyStage.DRAINING and stalled and status.state.site is None:
         yield Finding("standby.incomplete", "critical", name, f"the promotion is waiting: {view.missing}", ACCEPT_LOSS)
     elif view.stage == StandbyStage.DRAINING:
         message = f"the cluster is being promoted: {name} is fetching the source's remaining WAL"

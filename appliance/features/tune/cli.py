@@ -22,7 +22,7 @@ def _suggestions(tuning: Document) -> list[str]:
     ]
 
 
-def tune(reason: str, manner: RunOptions) -> None:
+def tune(reason: str, options: RunOptions) -> None:
     client = connect()
     answer = client.get("/api/v1/config/tuning?consistency=linearizable")
     raise_if_refused(_WHAT, answer)
@@ -35,22 +35,22 @@ def tune(reason: str, manner: RunOptions) -> None:
         for s in tuning["settings"]
     ]
     table, result = Table(["SETTING", "NOW", "TUNED", "REASON"], rows), [f"nothing to change in version {version}"]
-    if manner.output is Format.TABLE and (manner.dry_run or not manner.quiet):
+    if options.output is Format.TABLE and (options.dry_run or not options.quiet):
         say(sys.stdout, *table.lines())
-    elif not (manner.yes or manner.dry_run):
+    elif not (options.yes or options.dry_run):
         say(sys.stderr, *table.lines())
     path = f"/api/v1/config?{urlencode({'reason': reason or _WHAT})}"
     change = ChangeRequest(_WHAT, path, tuning["patch"], "Apply the tuned values?", f'"{version}"', "PATCH")
-    if tuning["patch"] and manner.dry_run:
+    if tuning["patch"] and options.dry_run:
         tried = change.send(client, dry_run=True)
         raise_if_refused(_WHAT, tried)
         tests = (check["detail"] for check in tried.body["checks"] if check["code"] == "config.parameters")
         result = [*dict.fromkeys(tests), tried.text("message")]
     elif tuning["patch"]:
         before = client.read("/api/v1/config")["document"]
-        stored = request(client, change, manner)
+        stored = request(client, change, options)
         assert stored is not None
         result = config_outcome.lines(client, version + 1, before, stored.body["document"])
     else:
         result += config_outcome.still_waiting(client)
-    emit(tuning, table, manner.output, text=[*result, *_suggestions(tuning)])
+    emit(tuning, table, options.output, text=[*result, *_suggestions(tuning)])

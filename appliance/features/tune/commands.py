@@ -4,7 +4,7 @@ from appliance.cli.options import Reason, RunOptions, run_options
 
 
 @run_options()
-def tune(manner: RunOptions, reason: Reason = "") -> None:
+def tune(options: RunOptions, reason: Reason = "") -> None:
     """Fit PostgreSQL's settings to the smallest data member.
 
     Shows each value with its reason. Keeps the values that you have set, and restarts nothing. Fails with exit code 4
@@ -12,4 +12,4 @@ def tune(manner: RunOptions, reason: Reason = "") -> None:
     """
     from appliance.features.tune import cli
 
-    cli.tune(reason, manner)
+    cli.tune(reason, options)

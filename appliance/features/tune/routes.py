@@ -26,8 +26,8 @@ async def tuning(dispatcher: AtDesk) -> JSONResponse:
 
 
 async def _ask_members(dispatcher: Dispatcher) -> Tuning:
-    state = dispatcher.gateway.published().state
-    names = data_members(state, dispatcher.gateway.published().raft.members)
+    state = dispatcher.gateway.snapshot().state
+    names = data_members(state, dispatcher.gateway.snapshot().raft.members)
     asked = (asyncio.wrap_future(dispatcher.gateway.fetch(name, AskHost(), ASK_LIMIT_S)) for name in names)
     surveys = map(read_survey, await asyncio.gather(*asked, return_exceptions=True))
     return propose(state, state.config.document, dict(zip(names, surveys, strict=True)))

@@ -28,7 +28,7 @@ class TuneService(Service):
 
     def _survey(self) -> Survey:
         snapshot, local, section = self.runtime.snapshot, self.node.local, self.node.config.postgresql
-        if snapshot is None or hangs(snapshot.seen, snapshot.policy):
+        if snapshot is None or hangs(snapshot.observation, snapshot.policy):
             return Survey(problem="it is starting, or its disk does not respond")
         state, major = self.node.cluster.view().state, local.binaries.major
         measured = replace(host.measure(self.node.config, state), major=major, has_lz4=has_lz4(local.binaries))

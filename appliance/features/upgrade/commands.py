@@ -12,7 +12,7 @@ _PATH = "/api/v1/upgrades"
 
 @run_options("24h", wait=Wait)
 def postgres(
-    manner: RunOptions,
+    options: RunOptions,
     to: Annotated[int | None, typer.Option(metavar="MAJOR", help="Upgrade to this major version, such as 17.")] = None,
     keep_back: Annotated[
         str | None,
@@ -77,4 +77,4 @@ def postgres(
         }
         question = f"Stop the cluster and upgrade it to PostgreSQL {to}?"
         change = ChangeRequest("upgrade", _PATH, body, question, limit_s=EXAMINE_LIMIT_S + 60)
-    return carry_out(change, manner)
+    return carry_out(change, options)

@@ -34,7 +34,7 @@ class RollbackBody(ReasonBody):
 
 
 @router.post("/upgrades", status_code=202, response_model=None, responses=BEGUN)
-async def upgrade(asked: Submitted, body: UpgradeBody) -> JSONResponse:
+async def upgrade(submission: Submitted, body: UpgradeBody) -> JSONResponse:
     """Upgrade PostgreSQL to a new major version. The response follows the checks and the rehearsal."""
     request = UpgradeRequest(
         "start",
@@ -45,16 +45,18 @@ async def upgrade(asked: Submitted, body: UpgradeBody) -> JSONResponse:
         body.update_extensions,
         keep_current=body.keep_current,
     )
-    return await begin_operation(asked, request, body.reason)
+    return await begin_operation(submission, request, body.reason)
 
 
 @router.post("/upgrades/finish", status_code=202, response_model=None, responses=BEGUN)
-async def finish_upgrade(asked: Submitted, body: FinishUpgradeBody = FinishUpgradeBody()) -> JSONResponse:
+async def finish_upgrade(submission: Submitted, body: FinishUpgradeBody = FinishUpgradeBody()) -> JSONResponse:
     """Upgrade the standby that was kept on the old version. A rollback is no longer possible afterwards."""
-    return await begin_operation(asked, UpgradeRequest("finish"), body.reason)
+    return await begin_operation(submission, UpgradeRequest("finish"), body.reason)
 
 
 @router.post("/upgrades/rollback", status_code=202, response_model=None, responses=BEGUN)
-async def roll_back_upgrade(asked: Submitted, body: RollbackBody = RollbackBody()) -> JSONResponse:
+async def roll_back_upgrade(submission: Submitted, body: RollbackBody = RollbackBody()) -> JSONResponse:
     """Return to the old major version."""
-    return await begin_operation(asked, UpgradeRequest("rollback", allow_data_loss=body.allow_data_loss), body.reason)
+    return await begin_operation(
+        submission, UpgradeRequest("rollback", allow_data_loss=body.allow_data_loss), body.reason
+    )

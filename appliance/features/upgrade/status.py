@@ -23,17 +23,17 @@ _STEPS = {
 _LOSSY = "see what a rollback would lose with `appliance upgrade postgres --rollback --allow-data-loss --dry-run`"
 
 
-def upgrade_view(present: CurrentStatus) -> UpgradeView | None:
-    if (upgrade := present.state.upgrade) is None:
+def upgrade_view(status: CurrentStatus) -> UpgradeView | None:
+    if (upgrade := status.state.upgrade) is None:
         return None
     plan, problem = upgrade.plan, upgrade.current.problem if upgrade.current else ""
-    current = upgrade.current is not None, None if problem else kept_lag_bytes(present.state, present.heard()), problem
+    current = upgrade.current is not None, None if problem else kept_lag_bytes(status.state, status.heard()), problem
     return UpgradeView(plan.old_major, plan.new_major, upgrade.stage, plan.kept or None, upgrade.operation, *current)
 
 
-def stop_findings(present: CurrentStatus) -> tuple[Finding] | None:
+def stop_findings(status: CurrentStatus) -> tuple[Finding] | None:
     """Return the finding that takes the place of those about the primary while the cluster is frozen."""
-    upgrade = present.state.upgrade
+    upgrade = status.state.upgrade
     if upgrade is None or not upgrade.stage.frozen:
         return None
     message = f"the upgrade to PostgreSQL {upgrade.plan.new_major} has stopped the cluster (phase {upgrade.stage})"
@@ -41,18 +41,18 @@ def stop_findings(present: CurrentStatus) -> tuple[Finding] | None:
     return (Finding("upgrade.running", "critical", "", message, hint),)
 
 
-def upgrade_findings(present: CurrentStatus) -> Iterator[Finding]:
-    upgrade = present.state.upgrade
-    if upgrade is not None and upgrade.kept and upgrade.diverged and (view := upgrade_view(present)):
+def upgrade_findings(status: CurrentStatus) -> Iterator[Finding]:
+    upgrade = status.state.upgrade
+    if upgrade is not None and upgrade.kept and upgrade.diverged and (view := upgrade_view(status)):
         yield from () if upgrade.stage.frozen else _current_findings(view)
     elif upgrade is not None and upgrade.kept and not upgrade.stage.frozen:
-        plan, undo = upgrade.plan, f", or {_LOSSY}" if way_back(present.state) else ""
+        plan, undo = upgrade.plan, f", or {_LOSSY}" if way_back(status.state) else ""
         message = (
             f"the upgrade to PostgreSQL {plan.new_major} is unfinished: {plan.kept} is stopped on {plan.old_major}"
         )
         hint = f"the other members retain WAL for it; run `appliance upgrade postgres --finish`{undo}"
         yield Finding("upgrade.unfinished", "degraded", "", message, hint)
-    for name, seen in sorted(present.heard().items()):
+    for name, seen in sorted(status.heard().items()):
         own = seen.report.upgrade
         if own is None or own.step in {UpgradeStep.ANALYZE, UpgradeStep.TEND}:
             continue  # the operation reports missing statistics
@@ -75,12 +75,12 @@ def _current_findings(view: UpgradeView) -> Iterator[Finding]:
         yield Finding("upgrade.not_following", "degraded", kept, message, "see kept.log in its state directory")
 
 
-def upgrade_progress(present: CurrentStatus, operation: Operation) -> tuple[tuple[str, ...], int, str]:
+def upgrade_progress(status: CurrentStatus, operation: Operation) -> tuple[tuple[str, ...], int, str]:
     """Return the steps, how many are done, and what is happening."""
-    upgrade, detail = present.state.upgrade, operation.marks[-1].detail
-    working = ((name, seen.report.upgrade) for name, seen in sorted(present.heard().items()))
+    upgrade, detail = status.state.upgrade, operation.marks[-1].detail
+    working = ((name, seen.report.upgrade) for name, seen in sorted(status.heard().items()))
     detail += "".join(f" · {name}: {own.progress}" for name, own in working if own and own.running and own.progress)
-    if upgrade is None or upgrade.stage is Stage.ROLLBACK or present.state.catches_up:
+    if upgrade is None or upgrade.stage is Stage.ROLLBACK or status.state.catches_up:
         return ("stopping", "promoting"), int(upgrade is None), detail
     if upgrade.stage not in _STEPS:
         return ("finishing",), 0, detail

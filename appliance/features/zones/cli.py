@@ -35,13 +35,13 @@ def _zone_table(zones: list[Document]) -> Table:
     return Table(["ZONE", "MEMBERS", "STATE", "IF_LOST", "DETAIL"], rows)
 
 
-def take_out(zone: str, reason: str, manner: RunOptions) -> None:
+def take_out(zone: str, reason: str, options: RunOptions) -> None:
     """Wait until the zone can be stopped. On timeout, fail with exit code 5; the Raft leader keeps trying."""
     question = f"Take zone {zone} out of service? Its members enter maintenance and lose their Raft votes."
-    view = submit(ChangeRequest("zones out", _path(zone, "out"), {"reason": reason}, question), manner)
+    view = submit(ChangeRequest("zones out", _path(zone, "out"), {"reason": reason}, question), options)
     if view is None:
         return
-    client, deadline = connect(), Deadline(manner.timeout_s)
+    client, deadline = connect(), Deadline(options.timeout_s)
     with waiting(f"waiting until zone {zone} can be stopped") as bar:
         while needed := _still_needed(view, zone):
             deadline.observe(view)
@@ -53,7 +53,7 @@ def take_out(zone: str, reason: str, manner: RunOptions) -> None:
             with suppress(CommandError):
                 view = client.cluster()
     line = f"✓ zone {zone} can be stopped; run `appliance zones in {zone}` when it is back"
-    emit(view["zones"], _zone_table(view["zones"]), manner.output, text=[line])
+    emit(view["zones"], _zone_table(view["zones"]), options.output, text=[line])
 
 
 def _still_needed(view: Document, zone: str) -> list[str]:
@@ -61,12 +61,12 @@ def _still_needed(view: Document, zone: str) -> list[str]:
     return [m["name"] for m in inside if m["raft"]["role"] == "voter" or not (m["may_stop"] and m["maintenance"])]
 
 
-def bring_in(zone: str, reason: str, manner: RunOptions) -> None:
+def bring_in(zone: str, reason: str, options: RunOptions) -> None:
     question = f"Put zone {zone} back into service?"
-    view = submit(ChangeRequest("zones in", _path(zone, "in"), {"reason": reason}, question), manner)
+    view = submit(ChangeRequest("zones in", _path(zone, "in"), {"reason": reason}, question), options)
     if view is not None:
         line = f"✓ zone {zone} is in service; its members vote in Raft again once they have caught up"
-        emit(view["zones"], _zone_table(view["zones"]), manner.output, text=[line])
+        emit(view["zones"], _zone_table(view["zones"]), options.output, text=[line])
 
 
 def _path(zone: str, what: str) -> str:
@@ -116,9 +116,9 @@ def _lost_table(view: Document, kept: list[Document]) -> Table:
     return Table(["MEMBER", "HOST", "PATH", "TL", "FROM", "TO"], rows)
 
 
-def drop_lost(reason: str, manner: RunOptions) -> None:
+def drop_lost(reason: str, options: RunOptions) -> None:
     question = "Remove the kept data directories? The commits that only they contain are permanently lost."
-    view = submit(ChangeRequest("lost drop", "/api/v1/lost/drop", {"reason": reason}, question), manner)
+    view = submit(ChangeRequest("lost drop", "/api/v1/lost/drop", {"reason": reason}, question), options)
     if view is not None:
         line = "✓ the members remove the kept directories; offline members do so when they return"
-        emit(view["lost"], _lost_table(view, view["lost"]), manner.output, text=[line, *_peer_note(view)])
+        emit(view["lost"], _lost_table(view, view["lost"]), options.output, text=[line, *_peer_note(view)])

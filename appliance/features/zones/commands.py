@@ -25,7 +25,7 @@ def list_zones(context: typer.Context, output: Output = Format.TABLE) -> None:
 
 @zones.command()
 @run_options("60s")
-def out(manner: RunOptions, zone: _Zone, reason: Reason = "") -> None:
+def out(options: RunOptions, zone: _Zone, reason: Reason = "") -> None:
     """Take a zone out of service.
 
     Its members enter maintenance and lose their Raft votes, so that the other zones can lose a further member. If the
@@ -33,19 +33,19 @@ def out(manner: RunOptions, zone: _Zone, reason: Reason = "") -> None:
     """
     from appliance.features.zones import cli
 
-    cli.take_out(zone, reason, manner)
+    cli.take_out(zone, reason, options)
 
 
 @zones.command("in")
 @run_options()
-def bring_in(manner: RunOptions, zone: _Zone, reason: Reason = "") -> None:
+def bring_in(options: RunOptions, zone: _Zone, reason: Reason = "") -> None:
     """Put a zone back into service.
 
     Each member votes in Raft again once it has caught up.
     """
     from appliance.features.zones import cli
 
-    cli.bring_in(zone, reason, manner)
+    cli.bring_in(zone, reason, options)
 
 
 @lost.callback(invoke_without_command=True)
@@ -65,7 +65,7 @@ def show(output: Output = Format.TABLE) -> None:
 
 @lost.command()
 @run_options()
-def drop(manner: RunOptions, reason: Reason = "") -> None:
+def drop(options: RunOptions, reason: Reason = "") -> None:
     """Remove the kept data directories on all members.
 
     The commits that only they contain are then permanently lost. This also allows the next automatic failover of
@@ -73,4 +73,4 @@ def drop(manner: RunOptions, reason: Reason = "") -> None:
     """
     from appliance.features.zones import cli
 
-    cli.drop_lost(reason, manner)
+    cli.drop_lost(reason, options)

@@ -14,14 +14,14 @@ from appliance.status.feature_views import LostView, PeerLostView
 from appliance.status.kept import kept_by_peer, kept_here
 
 
-def lost_views(present: CurrentStatus) -> Iterator[LostView]:
+def lost_views(status: CurrentStatus) -> Iterator[LostView]:
     """List the kept directories, and the members of the lost zone that have not returned."""
-    yield from map(_view, kept_here(present).directories)
+    yield from map(_view, kept_here(status).directories)
 
 
-def peer_lost_views(present: CurrentStatus) -> Iterator[PeerLostView]:
-    link = link_of(present.state, LinkKind.SITE)
-    kept = kept_by_peer(present)
+def peer_lost_views(status: CurrentStatus) -> Iterator[PeerLostView]:
+    link = link_of(status.state, LinkKind.SITE)
+    kept = kept_by_peer(status)
     if link is None or link.card is None or kept is None:
         return
     for directory in kept.directories:
@@ -30,15 +30,15 @@ def peer_lost_views(present: CurrentStatus) -> Iterator[PeerLostView]:
         yield PeerLostView(**asdict(_view(directory)), site=link.peer, host=address[0] if address else "")
 
 
-def unknown(present: CurrentStatus) -> Iterator[str]:
+def unknown(status: CurrentStatus) -> Iterator[str]:
     """Name the members and the site that may keep a directory which is not listed."""
-    yield from _gaps(kept_here(present), present.published.cluster)
-    site = present.state.site
+    yield from _gaps(kept_here(status), status.snapshot.cluster)
+    site = status.state.site
     if site is None:
         return
-    if (kept := kept_by_peer(present)) is not None:
+    if (kept := kept_by_peer(status)) is not None:
         yield from _gaps(kept, site.peer)
-    elif is_up(present.state, present.published.seen.linked):
+    elif is_up(status.state, status.snapshot.observation.linked):
         yield f"site {site.peer} has not reported its directories; run `appliance lost` there"
     else:
         yield f"site {site.peer} could not be asked, because it does not answer"

@@ -17,18 +17,18 @@ router = Router(prefix="/api/v1", dependencies=[TOKEN])
 
 
 @router.post("/zones/{zone}/out", response_model=None, responses=ORDERED)
-async def zone_out(zone: _Zone, asked: Submitted, body: ReasonBody = ReasonBody()) -> JSONResponse:
+async def zone_out(zone: _Zone, submission: Submitted, body: ReasonBody = ReasonBody()) -> JSONResponse:
     """Put the members of a zone into maintenance, and take their Raft votes away."""
-    return await submit_order(asked, ZoneRequest(zone, out=True), body.reason)
+    return await submit_order(submission, ZoneRequest(zone, out=True), body.reason)
 
 
 @router.post("/zones/{zone}/in", response_model=None, responses=ORDERED)
-async def zone_in(zone: _Zone, asked: Submitted, body: ReasonBody = ReasonBody()) -> JSONResponse:
+async def zone_in(zone: _Zone, submission: Submitted, body: ReasonBody = ReasonBody()) -> JSONResponse:
     """Put a zone back into service. Each member votes in Raft again once it has caught up."""
-    return await submit_order(asked, ZoneRequest(zone, out=False), body.reason)
+    return await submit_order(submission, ZoneRequest(zone, out=False), body.reason)
 
 
 @router.post("/lost/drop", response_model=None, responses=ORDERED)
-async def drop_lost(asked: Submitted, body: ReasonBody = ReasonBody()) -> JSONResponse:
+async def drop_lost(submission: Submitted, body: ReasonBody = ReasonBody()) -> JSONResponse:
     """Remove the data directories that were kept after a zone failover, and allow the next one."""
-    return await submit_order(asked, DropLostRequest(), body.reason)
+    return await submit_order(submission, DropLostRequest(), body.reason)

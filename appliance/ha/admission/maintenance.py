@@ -29,9 +29,9 @@ def removal_checks(
     member = state.members.get(name)
     if member is None:
         return (unknown(state, name),)
-    held, seen = state.appointment, reports.get(name)
-    primary = held is not None and held.node == name
-    opened = held is not None and held.opened and state.leader is not None
+    appointment, seen = state.appointment, reports.get(name)
+    primary = appointment is not None and appointment.node == name
+    opened = appointment is not None and appointment.opened and state.leader is not None
     alone = "no primary is running, and the next one may need this member's WAL: wait for a primary, or use --force"
     fresh = seen is not None and seen.age_s <= FRESH_S
     lives = fresh and seen is not None and seen.report.running
@@ -106,17 +106,18 @@ def pause_checks(state: ClusterState, until_unix_s: float | None) -> tuple[Check
 
 def resume_checks(state: ClusterState, reports: Mapping[str, ReportSeen]) -> tuple[Check, ...]:
     """Require a pause. Warn if a primary without a fencing deadline is unreachable: that blocks failover (R17)."""
-    held, paused = state.appointment, state.pause is not None
+    appointment, paused = state.appointment, state.pause is not None
     checks = [
         Check("cluster.not_paused", "", paused, "the cluster is paused" if paused else "the cluster is not paused")
     ]
-    if held is not None and held.unguarded:
-        there = fresh_report(reports, held.node) is not None
+    if appointment is not None and appointment.unguarded:
+        there = fresh_report(reports, appointment.node) is not None
         silent = (
-            f"{held.node} is unreachable and may be running without a fencing deadline: no other member is elected"
+            f"{appointment.node} is unreachable and may be running without a fencing deadline:"
+            f" no other member is elected"
             " until it returns or is declared stopped"
         )
-        detail = f"{held.node} gets its fencing deadline back" if there else silent
+        detail = f"{appointment.node} gets its fencing deadline back" if there else silent
         checks.append(Check("lease.unguarded", "", True, detail))
     return tuple(checks)
 

@@ -50,130 +50,150 @@ def restarts(state: ClusterState) -> bool:
     return state.adoption is not None and state.adoption.phase in phases
 
 
-def take_over(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def take_over(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Watch a server that the cluster does not own yet, and restart it under the guard in its turn."""
-    own, adoption, name = seen.adoption, state.adoption, seen.me.name
-    if own is None or behind(state, seen) is not None:
+    own, adoption, name = observation.adoption, state.adoption, observation.me.name
+    if own is None or behind(state, observation) is not None:
         return None
     if not is_foreign(state, name, converted=own.converted):
-        return None if adoption is None else _first_start(state, seen, policy) or _left_out(state, seen, adoption)
+        return (
+            None
+            if adoption is None
+            else _first_start(state, observation, policy) or _left_out(state, observation, adoption)
+        )
     if adoption is None or name not in adoption.stages:
-        return _watching(seen, "waiting for `appliance adopt release`") if seen.postmaster is not None else None
+        return (
+            _watching(observation, "waiting for `appliance adopt release`")
+            if observation.postmaster is not None
+            else None
+        )
     if name in adoption.left_out or adoption.stages[name] is Stage.WATCHED:
-        return _watching(seen, "it is left out" if name in adoption.left_out else "the old manager is not released")
-    if seen.contact_s is None or seen.contact_s > policy.failure_timeout_s:
+        return _watching(
+            observation, "it is left out" if name in adoption.left_out else "the old manager is not released"
+        )
+    if observation.contact_s is None or observation.contact_s > policy.failure_timeout_s:
         # An older state could start a primary that the log has since appointed, without a deadline.
-        return _watching(seen, "waiting for a quorum")
-    if (problem := _not_as_recorded(seen, adoption)) is not None:
-        return _watching(seen, problem)
+        return _watching(observation, "waiting for a quorum")
+    if (problem := _not_as_recorded(observation, adoption)) is not None:
+        return _watching(observation, problem)
     take = _primary if name == adoption.primary else _standby
-    return _prepare(seen, adoption) or take(state, seen, adoption, own, policy)
+    return _prepare(observation, adoption) or take(state, observation, adoption, own, policy)
 
 
-def _watching(seen: Observation, reason: str) -> Decision:
-    role = "standby" if seen.directory.standby_signal else "primary"
-    return Decision(f"watching the {role if seen.postmaster is not None else 'stopped ' + role}: {reason}")
+def _watching(observation: Observation, reason: str) -> Decision:
+    role = "standby" if observation.directory.standby_signal else "primary"
+    return Decision(f"watching the {role if observation.postmaster is not None else 'stopped ' + role}: {reason}")
 
 
-def _not_as_recorded(seen: Observation, adoption: Adoption) -> str | None:
-    directory, instance = seen.directory, seen.instance
+def _not_as_recorded(observation: Observation, adoption: Adoption) -> str | None:
+    directory, instance = observation.directory, observation.instance
     if directory.problem or directory.system_identifier != adoption.system_identifier:
         return directory.problem or "the data directory does not belong to the adopted cluster"
-    if directory.standby_signal == (seen.me.name == adoption.primary):
+    if directory.standby_signal == (observation.me.name == adoption.primary):
         return "its role has changed since the adoption began; run `appliance adopt undo`"
     if max(directory.timeline, instance.timeline if instance is not None else 0) > adoption.timeline:
         return f"it has left timeline {adoption.timeline}; run `appliance adopt undo`"
     return None
 
 
-def _prepare(seen: Observation, adoption: Adoption) -> Decision | None:
+def _prepare(observation: Observation, adoption: Adoption) -> Decision | None:
     """Register the directory. A standby must stream on the primary's timeline, which shows that it has not diverged."""
-    name, instance = seen.me.name, seen.instance
+    name, instance = observation.me.name, observation.instance
     if adoption.phase is not AdoptionPhase.STANDBYS or adoption.stages[name] is not Stage.RELEASED or instance is None:
         return None
     if instance.timeline != adoption.timeline:
         return None
     if name != adoption.primary and not (instance.streaming and adoption.stages[adoption.primary] is Stage.PREPARED):
         return None
-    if seen.adoption is None or not seen.adoption.saved or not seen.directory.incarnation:
+    if observation.adoption is None or not observation.adoption.saved or not observation.directory.incarnation:
         return Decision("saving the original files, and setting up passwords and slots", (PrepareServer(),))
-    command = AdvanceMember(name, Stage.PREPARED, seen.directory.incarnation)
+    command = AdvanceMember(name, Stage.PREPARED, observation.directory.incarnation)
     return Decision("the server is ready for its restart", (Propose(command),))
 
 
-def _primary(state: ClusterState, seen: Observation, adoption: Adoption, own: AdoptionSeen, policy: Policy) -> Decision:
-    directory = seen.directory
-    ours = directory.incarnation != "" and directory.incarnation == me(state, seen).incarnation
+def _primary(
+    state: ClusterState, observation: Observation, adoption: Adoption, own: AdoptionSeen, policy: Policy
+) -> Decision:
+    directory = observation.directory
+    ours = directory.incarnation != "" and directory.incarnation == me(state, observation).incarnation
     if state.initialised:
-        return _convert(state, seen, own, policy) or Decision("waiting for the restart under the guard")
+        return _convert(state, observation, own, policy) or Decision("waiting for the restart under the guard")
     stops = adoption.phase is AdoptionPhase.PRIMARY and ours
-    if seen.postmaster is not None:
-        return _stop_primary(state, seen, own, policy) if stops else _watching(seen, _waits_for(adoption))
+    if observation.postmaster is not None:
+        return _stop_primary(state, observation, own, policy) if stops else _watching(observation, _waits_for(adoption))
     if stops and directory.shut_down and directory.was_primary:
         end = Position(directory.timeline, directory.checkpoint_lsn)
-        command = AppointAdopted(seen.me.name, directory.incarnation, end, first_synchronous_set(state, policy))
+        command = AppointAdopted(observation.me.name, directory.incarnation, end, first_synchronous_set(state, policy))
         return Decision("the primary has stopped cleanly", (Propose(command),))
     if own.rival:
-        return _watching(seen, f"{own.rival} may have been promoted")
-    return _start_as_before(seen)
+        return _watching(observation, f"{own.rival} may have been promoted")
+    return _start_as_before(observation)
 
 
-def _stop_primary(state: ClusterState, seen: Observation, own: AdoptionSeen, policy: Policy) -> Decision:
-    if seen.stopping_s is not None:
-        return _await_stop(state, seen, policy)
-    if seen.instance is None or not own.standbys_stream:
-        return _watching(seen, "waiting until it responds and all standbys stream")
-    if (checkpoint := _checkpoint(seen)) is not None:
+def _stop_primary(state: ClusterState, observation: Observation, own: AdoptionSeen, policy: Policy) -> Decision:
+    if observation.stopping_s is not None:
+        return _await_stop(state, observation, policy)
+    if observation.instance is None or not own.standbys_stream:
+        return _watching(observation, "waiting until it responds and all standbys stream")
+    if (checkpoint := _checkpoint(observation)) is not None:
         return checkpoint
     return Decision("stopping the primary for its restart under the guard", (StopServer(),))
 
 
-def _checkpoint(seen: Observation) -> Decision | None:
+def _checkpoint(observation: Observation) -> Decision | None:
     """Shorten the shutdown with a checkpoint, or on a standby with a restartpoint."""
-    if seen.instance is None or (is_checkpointed(seen, _CHECKPOINT) and seen.failed_checkpoint is None):
+    if observation.instance is None or (
+        is_checkpointed(observation, _CHECKPOINT) and observation.failed_checkpoint is None
+    ):
         return None
-    return checkpoint_first(seen, _CHECKPOINT, "adoption") or Decision("adoption: waiting for a checkpoint")
+    return checkpoint_first(observation, _CHECKPOINT, "adoption") or Decision("adoption: waiting for a checkpoint")
 
 
-def _await_stop(state: ClusterState, seen: Observation, policy: Policy) -> Decision:
-    if cause := why_kill(state, seen, policy):
+def _await_stop(state: ClusterState, observation: Observation, policy: Policy) -> Decision:
+    if cause := why_kill(state, observation, policy):
         return Decision(f"stopping the server immediately because {cause}", (StopServer(immediate=True),))
     return Decision("waiting for the server to stop")
 
 
-def _standby(state: ClusterState, seen: Observation, adoption: Adoption, own: AdoptionSeen, policy: Policy) -> Decision:
+def _standby(
+    state: ClusterState, observation: Observation, adoption: Adoption, own: AdoptionSeen, policy: Policy
+) -> Decision:
     """A standby that commits need keeps running until the primary has stopped."""
-    stage = adoption.stages[seen.me.name]
+    stage = adoption.stages[observation.me.name]
     primary_stops = adoption.phase is AdoptionPhase.PRIMARY
     due = state.initialised or stage.reaches(Stage.RESTARTING) or (primary_stops and own.primary_stopped)
-    if due and adoption.phase is not AdoptionPhase.UNDONE and (converting := _convert(state, seen, own, policy)):
-        early = not state.initialised and not primary_stops and seen.stopping_s is None
-        return (_checkpoint(seen) if early else None) or converting
-    if seen.postmaster is not None:
-        return (_checkpoint(seen) if primary_stops and not own.converted else None) or _watching(
-            seen, _waits_for(adoption)
+    if due and adoption.phase is not AdoptionPhase.UNDONE and (converting := _convert(state, observation, own, policy)):
+        early = not state.initialised and not primary_stops and observation.stopping_s is None
+        return (_checkpoint(observation) if early else None) or converting
+    if observation.postmaster is not None:
+        return (_checkpoint(observation) if primary_stops and not own.converted else None) or _watching(
+            observation, _waits_for(adoption)
         )
     if not own.converted:
-        return _start_as_before(seen)
+        return _start_as_before(observation)
     if primary_stops and own.primary_stopped:
         return Decision("waiting for the appointment of the primary")
-    return wait_after_failed_start(seen) or Decision("starting the standby under its guard", (StartWithOldUpstream(),))
+    return wait_after_failed_start(observation) or Decision(
+        "starting the standby under its guard", (StartWithOldUpstream(),)
+    )
 
 
-def _convert(state: ClusterState, seen: Observation, own: AdoptionSeen, policy: Policy) -> Decision | None:
+def _convert(state: ClusterState, observation: Observation, own: AdoptionSeen, policy: Policy) -> Decision | None:
     """Stop the server and replace its configuration files. Return None when that is done."""
     if own.converted:
         return None
-    if seen.postmaster is None:
+    if observation.postmaster is None:
         return Decision("replacing the configuration files", (ConvertFiles(),))
-    if seen.stopping_s is None:
+    if observation.stopping_s is None:
         return Decision("stopping the server for its restart under the guard", (StopServer(),))
-    return _await_stop(state, seen, policy)
+    return _await_stop(state, observation, policy)
 
 
-def _start_as_before(seen: Observation) -> Decision:
+def _start_as_before(observation: Observation) -> Decision:
     """Start a server that stopped, or whose host restarted, after the old manager was released."""
-    return wait_after_failed_start(seen) or Decision("starting the server with its old settings", (StartAsBefore(),))
+    return wait_after_failed_start(observation) or Decision(
+        "starting the server with its old settings", (StartAsBefore(),)
+    )
 
 
 def _waits_for(adoption: Adoption) -> str:
@@ -183,67 +203,84 @@ def _waits_for(adoption: Adoption) -> str:
     }.get(adoption.phase, "waiting for the other members")
 
 
-def _first_start(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def _first_start(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Start the appointed primary in place. The ordinary rules would take its stop for a crash (R11)."""
-    held, adoption = may_resume(state, seen), state.adoption
-    if held is None or held.epoch != 1 or adoption is None or adoption.stages.get(held.node) is Stage.GUARDED:
+    appointment, adoption = may_resume(state, observation), state.adoption
+    if (
+        appointment is None
+        or appointment.epoch != 1
+        or adoption is None
+        or adoption.stages.get(appointment.node) is Stage.GUARDED
+    ):
         return None
-    directory = seen.directory
-    if seen.postmaster is not None or seen.failed_start is not None or directory.incarnation != held.incarnation:
+    directory = observation.directory
+    if (
+        observation.postmaster is not None
+        or observation.failed_start is not None
+        or directory.incarnation != appointment.incarnation
+    ):
         return None
     if not (directory.shut_down and directory.was_primary) or directory.standby_signal or directory.reverted:
         return None
-    if not holds_lease(state, seen, policy):
+    if not holds_lease(state, observation, policy):
         return Decision("waiting for the lease of epoch 1")
-    return Decision("starting the primary under its guard", (StartPrimary(held.epoch),))
+    return Decision("starting the primary under its guard", (StartPrimary(appointment.epoch),))
 
 
-def _left_out(state: ClusterState, seen: Observation, adoption: Adoption) -> Decision | None:
+def _left_out(state: ClusterState, observation: Observation, adoption: Adoption) -> Decision | None:
     """Leave the data of a standby that was not adopted alone, until an operator asks for its reinitialization."""
-    member = me(state, seen)
-    if member.name not in adoption.left_out or member.incarnation or seen.directory.kind is not DirectoryKind.CLUSTER:
+    member = me(state, observation)
+    if (
+        member.name not in adoption.left_out
+        or member.incarnation
+        or observation.directory.kind is not DirectoryKind.CLUSTER
+    ):
         return None
-    asked = member.rebuilding or seen.notes.needs_clone or state.turn(member.name, OperationKind.REINIT) is not None
+    asked = (
+        member.rebuilding or observation.notes.needs_clone or state.turn(member.name, OperationKind.REINIT) is not None
+    )
     if asked or member.name in state.removed:
         return None
     return Decision(f"left out of the adoption; stop its server and run `appliance reinit {member.name}`")
 
 
-def hand_back(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def hand_back(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """After `adopt undo`, exchange the appliance's slots for the old ones, and otherwise leave the server alone."""
-    adoption, instance = state.adoption, seen.instance
+    adoption, instance = state.adoption, observation.instance
     if adoption is None or adoption.phase is not AdoptionPhase.UNDONE:
         return None
     if instance is None:
         return Decision(_waits_for(adoption))
-    wanted = {slot for name, slot in adoption.old_slots.items() if name != seen.me.name and not instance.in_recovery}
-    if (missing := wanted - instance.slots) and seen.failed_slots is None:
+    wanted = {
+        slot for name, slot in adoption.old_slots.items() if name != observation.me.name and not instance.in_recovery
+    }
+    if (missing := wanted - instance.slots) and observation.failed_slots is None:
         return Decision("re-creating the old manager's slots", (CreateSlots(tuple(sorted(missing))),))
     if unused := instance.idle_slots & {*map(slot_name, state.members), ARCHIVE_SLOT}:
         return Decision("dropping the appliance's slots", (DropSlots(tuple(sorted(unused))),))
     return Decision(_waits_for(adoption), (StreamWithoutSlot(),) if instance.in_recovery else ())
 
 
-def tidy_up(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def tidy_up(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Drop the old manager's slots, which would retain WAL for ever, and after `adopt finish` the saved files."""
-    adoption, instance = state.adoption, seen.instance
+    adoption, instance = state.adoption, observation.instance
     if adoption is None:
-        done = state.initialised and seen.adoption is not None and seen.adoption.saved
+        done = state.initialised and observation.adoption is not None and observation.adoption.saved
         return Decision("the adoption is finished: removing the saved files", (RemoveOriginals(),)) if done else None
     if adoption.phase is not AdoptionPhase.ADOPTED or instance is None:
         return None
-    replaced = (slot for name, slot in adoption.old_slots.items() if _has_moved(state, seen, name))
+    replaced = (slot for name, slot in adoption.old_slots.items() if _has_moved(state, observation, name))
     if unused := (instance.idle_slots & set(replaced)) - set(policy.slots):
         return Decision("dropping the old manager's slots", (DropSlots(tuple(sorted(unused))),))
     return None
 
 
-def _has_moved(state: ClusterState, seen: Observation, name: str) -> bool:
+def _has_moved(state: ClusterState, observation: Observation, name: str) -> bool:
     """Return whether no member needs its old slot here: the primary waits until it streams through its new one."""
-    assert seen.instance is not None
-    if seen.instance.in_recovery or name == seen.me.name or name not in state.members:
+    assert observation.instance is not None
+    if observation.instance.in_recovery or name == observation.me.name or name not in state.members:
         return True
-    return slot_name(name) in seen.instance.active_slots or bool(state.members[name].tags.get("replicatefrom"))
+    return slot_name(name) in observation.instance.active_slots or bool(state.members[name].tags.get("replicatefrom"))
 
 
 def first_synchronous_set(state: ClusterState, policy: Policy) -> SyncSet:

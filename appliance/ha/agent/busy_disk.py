@@ -46,54 +46,54 @@ _NEEDS_DISK = (
 and actions that stop a primary are never postponed."""
 
 
-def put_off(decision: Decision, seen: Observation) -> Decision:
+def put_off(decision: Decision, observation: Observation) -> Decision:
     """Cut a decision off at the first action that would block on a busy or hung disk.
 
     Otherwise the control loop would wait in the kernel, and could not renew, report or fence until the disk responds.
     """
-    if may_hang(seen.storage):
-        actions = tuple(map(_aside, decision.actions)) if _can_write_aside(seen) else decision.actions
-        begun = tuple(takewhile(lambda action: not _would_block(action, seen), actions))
+    if may_hang(observation.storage):
+        actions = tuple(map(_aside, decision.actions)) if _can_write_aside(observation) else decision.actions
+        begun = tuple(takewhile(lambda action: not _would_block(action, observation), actions))
         if begun == actions:
             return replace(decision, actions=actions)
-        reason = why_stalled(with_queueing(seen.storage), WRITE_PATIENCE_S)
+        reason = why_stalled(with_queueing(observation.storage), WRITE_PATIENCE_S)
         return replace(decision, because=f"{decision.because} (postponed because {reason})", actions=begun)
-    has_own_disk = seen.storage is not None and seen.storage.state is not None
-    if has_own_disk and 0 < seen.electing_s < _VOTING_S:
+    has_own_disk = observation.storage is not None and observation.storage.state is not None
+    if has_own_disk and 0 < observation.electing_s < _VOTING_S:
         # The probe takes two seconds to notice a busy disk, so a vote avoids the data directory wherever it can.
         needed = (action for action in decision.actions if not isinstance(action, ApplySettings))
         return replace(decision, actions=tuple(map(_aside, needed)))
     return decision
 
 
-def change_sync_aside(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def change_sync_aside(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Load and finalize the synchronous set while other settings are postponed. Commits may wait for a lost standby."""
-    instance = seen.instance
-    if instance is None or instance.in_recovery or not may_hang(seen.storage):
+    instance = observation.instance
+    if instance is None or instance.in_recovery or not may_hang(observation.storage):
         return None
-    if may_resume(state, seen) is None or not _can_write_aside(seen):
+    if may_resume(state, observation) is None or not _can_write_aside(observation):
         return None
-    if instance.sync_version != state.sync_now.version or seen.sync_names_changed:
+    if instance.sync_version != state.sync_now.version or observation.sync_names_changed:
         reason = f"loading synchronous set version {state.sync_now.version} from the state directory"
         return Decision(reason, (ApplySettings(aside=True),))
-    step = settle_sync(state, seen, policy)
-    return step if step is not None and put_off(step, seen).actions else None
+    step = settle_sync(state, observation, policy)
+    return step if step is not None and put_off(step, observation).actions else None
 
 
-def _can_write_aside(seen: Observation) -> bool:
-    return state_wait_s(seen.storage) <= WRITE_PATIENCE_S
+def _can_write_aside(observation: Observation) -> bool:
+    return state_wait_s(observation.storage) <= WRITE_PATIENCE_S
 
 
 def _aside(action: Action) -> Action:
     return replace(action, aside=True) if isinstance(action, Follow) else action
 
 
-def _would_block(action: Action, seen: Observation) -> bool:
+def _would_block(action: Action, observation: Observation) -> bool:
     match action:
         case Follow(aside=True) | ApplySettings(aside=True):
             return False
         case MarkWal() | ProbeCommit():
-            return wal_wait_s(seen.storage) > WRITE_PATIENCE_S
+            return wal_wait_s(observation.storage) > WRITE_PATIENCE_S
         case FeatureAction():
             return action.needs_disk
         case _:

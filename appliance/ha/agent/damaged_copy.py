@@ -12,10 +12,10 @@ from appliance.ha.model.observation import Notes, Observation
 from appliance.ha.model.predicates import needs_rebuild, same_cluster
 
 
-def marked(notes: Notes, state: ClusterState, seen: Observation, *, needed: bool) -> Notes:
+def marked(notes: Notes, state: ClusterState, observation: Observation, *, needed: bool) -> Notes:
     """Set or clear the mark for a clone. Record whether an operator's request is its only cause."""
-    turn = state.turn(seen.me.name, OperationKind.REINIT)
-    optional = needed and turn is not None and turn[0].task is None and needs_rebuild(state, seen) is None
+    turn = state.turn(observation.me.name, OperationKind.REINIT)
+    optional = needed and turn is not None and turn[0].task is None and needs_rebuild(state, observation) is None
     return replace(unmarked(notes), needs_clone=needed, clone_optional=optional)
 
 
@@ -71,9 +71,9 @@ def after_failure(
     return replace(notes, damaged_sources=(*others, source), damage=error, damage_cause=cause)
 
 
-def instead_of_clone(state: ClusterState, seen: Observation, donor: str) -> Decision | None:
+def instead_of_clone(state: ClusterState, observation: Observation, donor: str) -> Decision | None:
     """Wait until the request has failed, so that the old directory's new ID is not taken for its success (R13)."""
-    notes, directory, name = seen.notes, seen.directory, seen.me.name
+    notes, directory, name = observation.notes, observation.directory, observation.me.name
     if not notes.damaged_sources:
         return None
     reason = f"the base backup from {notes.damaged_sources[-1]} failed: {notes.damage}"
@@ -81,6 +81,6 @@ def instead_of_clone(state: ClusterState, seen: Observation, donor: str) -> Deci
         return Decision(reason) if donor in notes.damaged_sources or notes.copy_failure is Failure.NO_SPACE else None
     intact = directory.kind is DirectoryKind.CLUSTER and not (directory.problem or directory.half_rewound)
     superseded = name in state.reclone or directory.timeline < state.backups.restored_timeline
-    if notes.clone_optional and intact and same_cluster(state, seen) and not superseded:
+    if notes.clone_optional and intact and same_cluster(state, observation) and not superseded:
         return Decision(f"{reason}; continuing with the existing data", (RenewIncarnation(),))
     return None

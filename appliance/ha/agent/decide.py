@@ -1,4 +1,4 @@
-"""A node's next step: `decide(state, seen, policy)` runs an ordered tuple of small rules. The first answer wins.
+"""A node's next step: `decide(state, observation, policy)` runs an ordered tuple of rules. The first answer wins.
 
 Safety rules come first, then availability, then housekeeping. The order of RULES is the specification. No rule reads a
 clock or keeps state: anything that must outlive a loop iteration is in the cluster state, on disk or in PostgreSQL.
@@ -77,45 +77,45 @@ _SMALL_CHECKPOINT_BYTES = 128 << 20
 """of WAL since the last checkpoint"""
 
 
-def watch_server(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def watch_server(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Register this node, and poll slowly while an adoption waits for the operator (R20)."""
-    decision = adoption.take_over(state, seen, policy)
+    decision = adoption.take_over(state, observation, policy)
     if decision is None or decision.actions:
         return None
-    return announce(state, seen, policy) or (None if adoption.restarts(state) else decision)
+    return announce(state, observation, policy) or (None if adoption.restarts(state) else decision)
 
 
-def wait_for_log(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def wait_for_log(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Never act on a state older than one this node has acted on (R5). The rules before it check that too."""
-    waiting = behind(state, seen)
+    waiting = behind(state, observation)
     return Decision(waiting) if waiting is not None else None
 
 
-def leave_foreign_server(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def leave_foreign_server(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Only report while data_dir is used by a server that `fencing.end_stray` did not recognize as ours (R4)."""
-    pid = seen.directory.stray_pid
+    pid = observation.directory.stray_pid
     if not pid:
         return None
     reason = f"data_dir is in use by a PostgreSQL server (pid {pid}) that does not belong to this cluster"
-    return announce(state, seen, policy) or Decision(reason)
+    return announce(state, observation, policy) or Decision(reason)
 
 
-def finish_job(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def finish_job(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Wait for a background job, and process its result once when it has finished.
 
     A discard is not waited for: votes and promotions do not depend on the directory that a clone replaced.
     """
-    job = seen.job
+    job = observation.job
     if job is None or (job.kind == "discard" and job.running):
         return None
     if job.kind == "repair" and state.election is not None:
         return Decision("abandoning the repair of pages for the primary election", (AbandonPages(),))
     if job.asks:
-        return confirm_removal(state, seen)
+        return confirm_removal(state, observation)
     if job.running:
-        why = f"; {seen.notes.way_reason}" if job.kind == "clone" and seen.notes.way_reason else ""
+        why = f"; {observation.notes.way_reason}" if job.kind == "clone" and observation.notes.way_reason else ""
         return Decision(startup.progress(job) + why)
-    given_up = startup.give_bootstrap_up(state, seen)
+    given_up = startup.give_bootstrap_up(state, observation)
     if given_up is not None:
         return given_up
     left_s = 0.0 if job.kind == "initialise" else startup.retry_after_s(job) - job.seconds
@@ -124,21 +124,21 @@ def finish_job(state: ClusterState, seen: Observation, policy: Policy) -> Decisi
     return Decision(f"{job.kind} finished", (FinishJob(),))
 
 
-def retire(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def retire(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Stop PostgreSQL on a removed member, which would serve withdrawn rows and passwords. Its data is kept.
 
     Its slot can then be dropped (R15).
     """
-    if seen.me.name not in state.removed and not seen.removed:
+    if observation.me.name not in state.removed and not observation.removed:
         return None
-    reason = f"{seen.me.name} was removed from the cluster"
-    return Decision(reason) if seen.postmaster is None else stop(state, seen, policy, reason)
+    reason = f"{observation.me.name} was removed from the cluster"
+    return Decision(reason) if observation.postmaster is None else stop(state, observation, policy, reason)
 
 
-def announce(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def announce(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Publish this node's addresses and tags to the cluster, and again whenever they change."""
-    known, mine = state.members.get(seen.me.name), seen.me
-    if seen.contact_s is None:
+    known, mine = state.members.get(observation.me.name), observation.me
+    if observation.contact_s is None:
         return None
     if known is not None and known == member_validation.as_known(mine, known):
         return None
@@ -148,80 +148,84 @@ def announce(state: ClusterState, seen: Observation, policy: Policy) -> Decision
         # An existing member continues with its registered settings, and its report shows the problem.
         return Decision(problem) if known is None else None
     return Decision(
-        f"registering {mine.name} at {mine.postgres or mine.raft}", (Propose(Announce(mine, seen.wall_time)),)
+        f"registering {mine.name} at {mine.postgres or mine.raft}", (Propose(Announce(mine, observation.wall_time)),)
     )
 
 
-def await_oldest_format(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def await_oldest_format(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Start nothing in a state format that the later rules do not know (docs/decisions/0109)."""
     return None if oldest_format.is_reached(state) else Decision(oldest_format.WAITING)
 
 
-def pledge(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def pledge(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Write the pledge to disk before any other step of an election (R6). `upstream.follow` then stops streaming."""
     election = state.election
-    if election is None or me(state, seen).role is NodeRole.WITNESS or needs_rebuild(state, seen) is not None:
+    if (
+        election is None
+        or me(state, observation).role is NodeRole.WITNESS
+        or needs_rebuild(state, observation) is not None
+    ):
         return None
-    if seen.notes.pledge >= election.number:
+    if observation.notes.pledge >= election.number:
         return None
     return Decision(f"writing the pledge for primary election {election.number}", (Pledge(election.number),))
 
 
-def settle_incarnation(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def settle_incarnation(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Register a rebuilt directory, so that it can vote again (R13).
 
     Its job may have finished while no node process was running.
     """
-    member, directory = me(state, seen), seen.directory
+    member, directory = me(state, observation), observation.directory
     if not member.rebuilding or directory.kind is not DirectoryKind.CLUSTER or not directory.incarnation:
         return None
     command = Rebuilt(member.name, directory.incarnation)
-    cloned = (NoteNeedsClone(needed=False),) if seen.notes.needs_clone or seen.notes.way else ()
+    cloned = (NoteNeedsClone(needed=False),) if observation.notes.needs_clone or observation.notes.way else ()
     return Decision(f"{member.name} has a complete data directory again", (*cloned, Propose(command)))
 
 
-def settings(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def settings(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Update PostgreSQL's configuration files to match the cluster configuration."""
-    if seen.instance is None or not seen.settings_changed:
+    if observation.instance is None or not observation.settings_changed:
         return None
     return Decision(f"applying configuration version {state.config.version}", (ApplySettings(),))
 
 
-def mend_roles(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def mend_roles(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Restore the passwords and privileges of the appliance's roles, which the next failover or rebuild needs."""
-    if seen.instance is None or seen.instance.in_recovery or not seen.wrong_roles:
+    if observation.instance is None or observation.instance.in_recovery or not observation.wrong_roles:
         return None
-    return Decision(f"restoring the login and privileges of {', '.join(seen.wrong_roles)}", (MendRoles(),))
+    return Decision(f"restoring the login and privileges of {', '.join(observation.wrong_roles)}", (MendRoles(),))
 
 
-def checkpoint_after_promotion(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def checkpoint_after_promotion(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Run a checkpoint on the new timeline: pg_rewind reads the source's timeline from its control file (R15)."""
-    held, instance = may_resume(state, seen), seen.instance
-    if held is None or instance is None or instance.in_recovery or seen.checkpointing:
+    appointment, instance = may_resume(state, observation), observation.instance
+    if appointment is None or instance is None or instance.in_recovery or observation.checkpointing:
         return None
-    if instance.checkpoint_timeline >= held.timeline or wait_after_failed_checkpoint(seen):
+    if instance.checkpoint_timeline >= appointment.timeline or wait_after_failed_checkpoint(observation):
         return None
-    if changes_role(seen) and state.synchronous:
+    if changes_role(observation) and state.synchronous:
         return None  # the first commits wait for a standby to catch up, and the checkpoint would slow that
     awaited = state.site is not None or any(member.rebuilding for member in state.members.values())
     if not awaited and instance.lsn - instance.redo_lsn > _SMALL_CHECKPOINT_BYTES:
         return None  # PostgreSQL spreads its own; an immediate one would saturate the disk and stall commits
-    first = Decision(f"running the first checkpoint on timeline {held.timeline}", (Checkpoint(),))
-    return sync_apply.await_checkpointer(state, seen) or first
+    first = Decision(f"running the first checkpoint on timeline {appointment.timeline}", (Checkpoint(),))
+    return sync_apply.await_checkpointer(state, observation) or first
 
 
-def discard_replaced(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def discard_replaced(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Remove the directory that a clone replaced once the new one streams, but not within an hour (R12).
 
     The hour gives operators time to inspect it. A node that has since become primary has streamed before. Only the WAL
     position shows that a restore from the archive works.
     """
-    instance = seen.instance
-    if instance is None or not instance.gets_wal or seen.replaced_kept_s is None:
+    instance = observation.instance
+    if instance is None or not instance.gets_wal or observation.replaced_kept_s is None:
         return None
     if instance.restoring and (state.last_known is None or instance.lsn < state.last_known.lsn - NOT_ARCHIVED_BYTES):
         return None
-    if seen.replaced_kept_s < REPLACED_KEPT_S or seen.job is not None:
+    if observation.replaced_kept_s < REPLACED_KEPT_S or observation.job is not None:
         return None
     if state.integrity.damaged or state.integrity.spread:  # it may have the last sound copy of a page (R29)
         return None
@@ -233,9 +237,9 @@ class DiscardLost(FeatureAction):
     """Remove the kept data directory, as a job."""
 
 
-def discard_lost(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def discard_lost(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Require the operator's command in the log. A state that merely lacks the failover may be an old one (R23)."""
-    if seen.lost is None or seen.lost.operation not in state.zones.dropped or seen.job is not None:
+    if observation.lost is None or observation.lost.operation not in state.zones.dropped or observation.job is not None:
         return None
     return Decision("removing the kept data directory, which an operator has dropped", (DiscardLost(),))
 
@@ -381,51 +385,53 @@ IDLE_RULE_NAMES = frozenset({AT_REST, watch_server.__name__, slots.advance_slots
 """Values of `Decision.rule` that need no prompt follow-up. Slots advance with every WAL segment."""
 
 
-def decide(state: ClusterState, seen: Observation, policy: Policy) -> Decision:
+def decide(state: ClusterState, observation: Observation, policy: Policy) -> Decision:
     """Return the decision of the first rule that applies. Actions that would touch a hung disk are postponed.
 
     A rule that raises fails its operation, and is skipped. But it may be the rule that protects a stopped data
     directory, so no later rule starts or replaces that.
     """
     defects: dict[Rule, Defect] = {}
-    decision = _first(state, seen, policy, defects)
+    decision = _first(state, observation, policy, defects)
     if not defects:
         return decision
-    commands = (_abort(rule, state, seen, f"{seen.me.name}: {defect}") for rule, defect in defects.items())
+    commands = (
+        _abort(rule, state, observation, f"{observation.me.name}: {defect}") for rule, defect in defects.items()
+    )
     proposals = (Propose(command) for command in commands if command is not None)
     return replace(decision, actions=(*proposals, *decision.actions), defects=tuple(defects.values()))
 
 
-def _abort(rule: Rule, state: ClusterState, seen: Observation, reason: str) -> Command | None:
+def _abort(rule: Rule, state: ClusterState, observation: Observation, reason: str) -> Command | None:
     if rule is standby_cluster.demote:
-        return abort_handover(state, reason, seen.wall_time)
+        return abort_handover(state, reason, observation.wall_time)
     if rule is fencing.hand_over:
         return abort(state, state.running_operation(), reason)
-    if rule in _STEPS and (found := state.turn(seen.me.name, _STEPS[rule])) is not None:
+    if rule in _STEPS and (found := state.turn(observation.me.name, _STEPS[rule])) is not None:
         return abort(state, found[0], reason)
     return abort(state, running(state, _OPERATIONS[rule]), reason) if rule in _OPERATIONS else None
 
 
-def _first(state: ClusterState, seen: Observation, policy: Policy, defects: dict[Rule, Defect]) -> Decision:
+def _first(state: ClusterState, observation: Observation, policy: Policy, defects: dict[Rule, Defect]) -> Decision:
     for rule in RULES:
         try:
-            decision = rule(state, seen, policy)
+            decision = rule(state, observation, policy)
         except Exception as error:
             if rule in NEVER_SKIPPED:
                 raise
             defects[rule] = Defect(rule.__name__, error)
-            if seen.postmaster is None and RULES.index(rule) < RULES.index(startup.start_standby):
+            if observation.postmaster is None and RULES.index(rule) < RULES.index(startup.start_standby):
                 return Decision(f"not starting PostgreSQL: {defects[rule]}", rule=rule.__name__, halted=True)
             continue
-        named = None if decision is None else remedies.unless_paused(replace(decision, rule=rule.__name__), seen)
+        named = None if decision is None else remedies.unless_paused(replace(decision, rule=rule.__name__), observation)
         if named is not None:
-            wanted = named if rule in ACTIVE_IN_PAUSE else pause.held_back(state, seen, named)
-            return busy_disk.put_off(connection_gate.kept_clear(wanted, seen), seen)
-    return connection_gate.kept_clear(Decision(_at_rest(state, seen), rule=AT_REST), seen)
+            wanted = named if rule in ACTIVE_IN_PAUSE else pause.held_back(state, observation, named)
+            return busy_disk.put_off(connection_gate.kept_clear(wanted, observation), observation)
+    return connection_gate.kept_clear(Decision(_at_rest(state, observation), rule=AT_REST), observation)
 
 
-def _at_rest(state: ClusterState, seen: Observation) -> str:
-    if me(state, seen).role is NodeRole.WITNESS:
+def _at_rest(state: ClusterState, observation: Observation) -> str:
+    if me(state, observation).role is NodeRole.WITNESS:
         return "witness: votes in Raft, has no PostgreSQL"
     if not state.initialised:
         return (
@@ -433,25 +439,35 @@ def _at_rest(state: ClusterState, seen: Observation) -> str:
             if state.bootstrap
             else "waiting for `appliance bootstrap`"
         )
-    if upstream.needs_archive(seen) and seen.postmaster is not None and upstream.source(state, seen):
-        return seen.notes.way_reason
-    if seen.instance is None:
-        return "waiting for PostgreSQL to respond" if seen.postmaster else startup.why_stopped(seen)
-    if not seen.instance.in_recovery:
+    if (
+        upstream.needs_archive(observation)
+        and observation.postmaster is not None
+        and upstream.source(state, observation)
+    ):
+        return observation.notes.way_reason
+    if observation.instance is None:
+        return "waiting for PostgreSQL to respond" if observation.postmaster else startup.why_stopped(observation)
+    if not observation.instance.in_recovery:
         return (
-            f"primary of epoch {state.appointment.epoch}{failsafe.in_words(seen)}" if state.appointment else "primary"
+            f"primary of epoch {state.appointment.epoch}{failsafe.in_words(observation)}"
+            if state.appointment
+            else "primary"
         )
-    if replayed_timeline(state, seen.me.name, seen.notes.pledge) is not None:
+    if replayed_timeline(state, observation.me.name, observation.notes.pledge) is not None:
         return "replaying the archive before its promotion"
-    source = seen.instance.upstream if seen.instance.restoring else upstream.source(state, seen)
-    if state.standby_leader == seen.me.name:
-        return f"standby leader, following {seen.instance.upstream}" if seen.instance.upstream else "standby leader"
-    return f"standby of {source}" if seen.instance.upstream else "standby without an upstream"
+    source = observation.instance.upstream if observation.instance.restoring else upstream.source(state, observation)
+    if state.standby_leader == observation.me.name:
+        return (
+            f"standby leader, following {observation.instance.upstream}"
+            if observation.instance.upstream
+            else "standby leader"
+        )
+    return f"standby of {source}" if observation.instance.upstream else "standby without an upstream"
 
 
-def wants_lease(state: ClusterState, seen: Observation) -> int | None:
+def wants_lease(state: ClusterState, observation: Observation) -> int | None:
     """Return the epoch whose lease this node asks the Raft leader to renew, or None."""
-    held = may_resume(state, seen)
-    if held is None or state.lease is not LeaseStatus.HELD or strange(state, seen) is not None:
+    appointment = may_resume(state, observation)
+    if appointment is None or state.lease is not LeaseStatus.HELD or strange(state, observation) is not None:
         return None
-    return None if seen.directory.stray_pid and not owns_directory(state, seen) else held.epoch
+    return None if observation.directory.stray_pid and not owns_directory(state, observation) else appointment.epoch

@@ -22,15 +22,20 @@ class DiscardFetchedWal(FeatureAction):
     last_timeline: int
 
 
-def give_up_replay(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def give_up_replay(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """End the replay, and remove the WAL that was not applied, so that PostgreSQL starts and the promotion goes ahead.
 
     This comes before the next pledge, so no vote has counted the removed WAL (R6). The member's own WAL always stays.
     """
-    replay, failed = last_replay(state), seen.failed_start
-    if replay is None or replay.member != seen.me.name or seen.notes.pledge != replay.election:
+    replay, failed = last_replay(state), observation.failed_start
+    if replay is None or replay.member != observation.me.name or observation.notes.pledge != replay.election:
         return None
-    if replay.found is None or replay.found.position is None or state.election is None or seen.postmaster is not None:
+    if (
+        replay.found is None
+        or replay.found.position is None
+        or state.election is None
+        or observation.postmaster is not None
+    ):
         return None
     is_running = running_replay(state) is not None
     if failed is not None and failed.in_recovery:
@@ -49,6 +54,6 @@ def give_up_replay(state: ClusterState, seen: Observation, policy: Policy) -> De
     else:
         return None
     if is_running:
-        return Decision(reason, (Propose(EndReplay(replay.election, reason, at=seen.wall_time)),))
+        return Decision(reason, (Propose(EndReplay(replay.election, reason, at=observation.wall_time)),))
     discard = DiscardFetchedWal(lsn, replay.start.timeline, replay.found.timeline)
     return Decision(reason, (discard, Pledge(state.election.number)))

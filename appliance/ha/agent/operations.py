@@ -14,41 +14,52 @@ from appliance.ha.model.predicates import is_writable, may_resume
 from appliance.ha.model.write_stop import refuse_restart
 
 
-def restart(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def restart(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Stop PostgreSQL for a requested restart. The rules in startup.py start it again."""
-    found = state.turn(seen.me.name, OperationKind.RESTART)
-    if found is None or seen.postmaster is None or seen.postmaster.started != found[1].replaces:
+    found = state.turn(observation.me.name, OperationKind.RESTART)
+    if found is None or observation.postmaster is None or observation.postmaster.started != found[1].replaces:
         return None
     operation, step = found
     if step.by_switchover or state.election is not None:
         return None
-    held, name = may_resume(state, seen), seen.me.name
-    if is_writable(seen) and held is None:
+    appointment, name = may_resume(state, observation), observation.me.name
+    if is_writable(observation) and appointment is None:
         return None
-    if held is not None and held.epoch > operation.epoch and seen.stopping_s is None:
+    if appointment is not None and appointment.epoch > operation.epoch and observation.stopping_s is None:
         reason = f"{name} was elected primary, so it was not restarted; run `appliance restart {name} --rolling`"
-        return Decision(reason, (Propose(AdvanceOperation(operation.id, Phase.FAILED, seen.wall_time, reason)),))
-    undecided = seen.stopping_s is None and operation.phase is not Phase.STOPPING
-    if is_writable(seen) and undecided and is_checkpointed(seen, operation.id):
-        estimate = seen.stop_estimate if seen.checkpointed_operation == operation.id else None
+        return Decision(reason, (Propose(AdvanceOperation(operation.id, Phase.FAILED, observation.wall_time, reason)),))
+    undecided = observation.stopping_s is None and operation.phase is not Phase.STOPPING
+    if is_writable(observation) and undecided and is_checkpointed(observation, operation.id):
+        estimate = observation.stop_estimate if observation.checkpointed_operation == operation.id else None
         if (refusal := refuse_restart(operation, estimate)) is not None:
             return Decision(refusal.detail, (Propose(refusal),))
         if prepares_restart(state, operation):  # the log decides between this and a cancellation
-            stops = AdvanceOperation(operation.id, Phase.STOPPING, seen.wall_time, f"stopping the primary {name}")
+            stops = AdvanceOperation(
+                operation.id, Phase.STOPPING, observation.wall_time, f"stopping the primary {name}"
+            )
             return Decision(stops.detail, (Propose(stops),))
-    return stop_after_checkpoints(state, seen, policy, f"{operation.kind} {operation.id}", operation.id)
+    return stop_after_checkpoints(state, observation, policy, f"{operation.kind} {operation.id}", operation.id)
 
 
-def rebuild_on_request(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def rebuild_on_request(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Mark the data directory for reinitialization, but only while there is another primary to copy from (R13)."""
-    if state.last_primary is not None and state.last_primary.node == seen.me.name:
+    if state.last_primary is not None and state.last_primary.node == observation.me.name:
         # Releases before 0.3.0 also mark a member that was elected meanwhile. It then cannot vote.
-        stale = seen.notes.needs_clone and is_writable(seen) and may_resume(state, seen) and state.pause is None
+        stale = (
+            observation.notes.needs_clone
+            and is_writable(observation)
+            and may_resume(state, observation)
+            and state.pause is None
+        )
         return Decision("the primary keeps its data directory", (NoteNeedsClone(needed=False),)) if stale else None
-    found = state.turn(seen.me.name, OperationKind.REINIT)
-    if found is None or seen.notes.needs_clone or (seen.directory.incarnation or NOTHING) != found[1].replaces:
+    found = state.turn(observation.me.name, OperationKind.REINIT)
+    if (
+        found is None
+        or observation.notes.needs_clone
+        or (observation.directory.incarnation or NOTHING) != found[1].replaces
+    ):
         return None
-    if not origin(state, seen):
+    if not origin(state, observation):
         return None
     return Decision(f"reinit {found[0].id}: marking the data directory for reinitialization", (NoteNeedsClone(),))
 
@@ -60,13 +71,13 @@ class Reload(FeatureAction):
     operation: str
 
 
-def reload(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def reload(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Reload in this member's step. Settings that the appliance writes are loaded without an operation."""
-    found = state.turn(seen.me.name, OperationKind.RELOAD)
-    if found is None or seen.instance is None:
+    found = state.turn(observation.me.name, OperationKind.RELOAD)
+    if found is None or observation.instance is None:
         return None
     # PostgreSQL also reloads for other reasons, such as a new synchronous set. That has not read node.yml.
-    file_is_unread = seen.file_reload is not None and seen.file_reload.operation != found[0].id
-    if seen.instance.conf_load_time != found[1].replaces and not file_is_unread:
+    file_is_unread = observation.file_reload is not None and observation.file_reload.operation != found[0].id
+    if observation.instance.conf_load_time != found[1].replaces and not file_is_unread:
         return None
     return Decision(f"reloading the configuration (operation {found[0].id})", (Reload(found[0].id),))

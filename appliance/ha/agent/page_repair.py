@@ -19,10 +19,10 @@ class AbandonPages(FeatureAction):
     """Kill that job, and forget it."""
 
 
-def write_pages(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def write_pages(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """No election waits for this, and the end of the operation also ends the attempts."""
-    if not seen.pages_staged or seen.postmaster is not None or state.page_check is None:
+    if not observation.pages_staged or observation.postmaster is not None or state.page_check is None:
         return None
-    if state.election is not None or state.leader in {None, seen.me.name}:
+    if state.election is not None or state.leader in {None, observation.me.name}:
         return None
     return Decision("writing the repaired pages", (WritePages(),))

@@ -60,24 +60,28 @@ def remedy_of(action: Action, rule: str) -> Remedy | None:
             return Remedy.DISCARD if rule in _DISCARD_RULES else None
 
 
-def baseline(state: ClusterState, seen: Observation) -> Baseline:
-    turn = state.turn(seen.me.name, OperationKind.REINIT)
+def baseline(state: ClusterState, observation: Observation) -> Baseline:
+    turn = state.turn(observation.me.name, OperationKind.REINIT)
     return Baseline(
         timeline=state.appointment.timeline if state.appointment is not None else 0,
         reinit=turn[0].id if turn is not None else "",
-        replayed_lsn=seen.instance.replayed_lsn if seen.instance is not None else 0,
-        kept_directories=(seen.replaced_kept_s is not None) + (seen.lost is not None),
+        replayed_lsn=observation.instance.replayed_lsn if observation.instance is not None else 0,
+        kept_directories=(observation.replaced_kept_s is not None) + (observation.lost is not None),
     )
 
 
-def has_helped(remedy: Remedy, before: Baseline, state: ClusterState, seen: Observation) -> bool:
+def has_helped(remedy: Remedy, before: Baseline, state: ClusterState, observation: Observation) -> bool:
     """Return whether the remedy has had its effect, or the situation is new, so that it deserves a fresh start."""
-    now = baseline(state, seen)
+    now = baseline(state, observation)
     if now.timeline != before.timeline or now.reinit not in {"", before.reinit}:
         return True
     match remedy:
         case Remedy.REWIND | Remedy.RESTORE | Remedy.CLONE:
-            return seen.instance is not None and seen.instance.gets_wal and seen.instance.timeline == now.timeline
+            return (
+                observation.instance is not None
+                and observation.instance.gets_wal
+                and observation.instance.timeline == now.timeline
+            )
         case Remedy.RESTART:
             return now.replayed_lsn > before.replayed_lsn
         case Remedy.DISCARD:
@@ -86,36 +90,36 @@ def has_helped(remedy: Remedy, before: Baseline, state: ClusterState, seen: Obse
             assert_never(remedy)
 
 
-def is_exhausted(remedy: Remedy, seen: Observation) -> bool:
-    attempts = seen.ineffective.get(remedy)
+def is_exhausted(remedy: Remedy, observation: Observation) -> bool:
+    attempts = observation.ineffective.get(remedy)
     return attempts is not None and attempts.count >= ATTEMPTS[remedy]
 
 
-def unless_paused(decision: Decision, seen: Observation) -> Decision | None:
+def unless_paused(decision: Decision, observation: Observation) -> Decision | None:
     """Return the decision, unless it would repeat a last way too soon. None lets the later rules run."""
-    if not seen.ineffective:
+    if not observation.ineffective:
         return decision
     remedies = (remedy_of(action, decision.rule) for action in decision.actions)
-    remedy = next((each for each in remedies if each is not None and _is_paused(each, seen)), None)
+    remedy = next((each for each in remedies if each is not None and _is_paused(each, observation)), None)
     if remedy is None:
         return decision
     if remedy is not Remedy.CLONE:
         return None
-    if seen.directory.kind is not DirectoryKind.CLUSTER:
+    if observation.directory.kind is not DirectoryKind.CLUSTER:
         return decision  # the last copy is gone, so another one does change something
     # The later rules would start PostgreSQL in a directory that has been given up.
     return Decision(f"{_REPORTS[remedy][0]}: pausing before the next one", rule=decision.rule)
 
 
-def _is_paused(remedy: Remedy, seen: Observation) -> bool:
-    if remedy not in _REPORTS or not is_exhausted(remedy, seen):
+def _is_paused(remedy: Remedy, observation: Observation) -> bool:
+    if remedy not in _REPORTS or not is_exhausted(remedy, observation):
         return False
-    attempts = seen.ineffective[remedy]
+    attempts = observation.ineffective[remedy]
     doublings = min(attempts.count - ATTEMPTS[remedy], 10)
     return attempts.seconds < min(_LONGEST_PAUSE_S, FIRST_PAUSE_S * (1 << doublings))
 
 
-def alerts(seen: Observation) -> Iterator[Alert]:
+def alerts(observation: Observation) -> Iterator[Alert]:
     for remedy, (message, hint) in _REPORTS.items():
-        if is_exhausted(remedy, seen) and seen.ineffective[remedy].seconds > _EFFECT_S:
+        if is_exhausted(remedy, observation) and observation.ineffective[remedy].seconds > _EFFECT_S:
             yield Alert("member.remedy_ineffective", message, f"{hint}; the node tries again at growing intervals")

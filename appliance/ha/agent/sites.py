@@ -51,24 +51,26 @@ def permitted_s(state: ClusterState, policy: Policy, known: Evidence) -> float:
     return max(known.peer_lease_left_s, known.arbiter_lease_left_s if asked_peer else -math.inf)
 
 
-def unconfirmed(state: ClusterState, seen: Observation, policy: Policy) -> str:
+def unconfirmed(state: ClusterState, observation: Observation, policy: Policy) -> str:
     """Return why this node could not get a lease now, or an empty string."""
-    if state.site is None or seen.linked.site.left_s > policy.fence_below_s + policy.renew_interval_s:
+    if state.site is None or observation.linked.site.left_s > policy.fence_below_s + policy.renew_interval_s:
         return ""
     confirmers = state.site.peer if bound(state) is None else f"{state.site.peer} or the arbiter"
     return f"site {confirmers} has not confirmed that this is still the primary site"
 
 
-def fence_superseded(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def fence_superseded(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Stop the primary at once when the other site has a higher term, even before that is in the log."""
-    held, higher = may_resume(state, seen), seen.linked.site.higher
-    if held is None or state.site is None:
+    appointment, higher = may_resume(state, observation), observation.linked.site.higher
+    if appointment is None or state.site is None:
         return None
     if not follows(state) and (higher is None or higher.owner != state.site.peer):
         return None
-    stops = (StopPostgres(StopMode.IMMEDIATE),) if is_writable(seen) or seen.promoting_s is not None else ()
+    stops = (
+        (StopPostgres(StopMode.IMMEDIATE),) if is_writable(observation) or observation.promoting_s is not None else ()
+    )
     reason = f"site {state.site.peer} has taken over in term {(higher or state.site.term).number}"
-    return Decision(reason, (*stops, NoteFenced(held.epoch)))
+    return Decision(reason, (*stops, NoteFenced(appointment.epoch)))
 
 
 def heard_card(state: ClusterState, linked: Linked) -> SiteCard | None:
@@ -78,16 +80,16 @@ def heard_card(state: ClusterState, linked: Linked) -> SiteCard | None:
     return card if card is not None and state.site is not None and card.term.number == state.site.term.number else None
 
 
-def site_report(state: ClusterState, seen: Observation) -> SiteReport | None:
+def site_report(state: ClusterState, observation: Observation) -> SiteReport | None:
     if state.site is None:
         return None
-    card, instance, standby = heard_card(state, seen.linked), seen.instance, state.standby
-    end = card.stopped_at if card is not None and state.standby_leader == seen.me.name else None
+    card, instance, standby = heard_card(state, observation.linked), observation.instance, state.standby
+    end = card.stopped_at if card is not None and state.standby_leader == observation.me.name else None
     usable = standby is not None and standby.adopted and standby.stage is StandbyStage.FOLLOWING
     has_end = end and instance and instance.timeline == end.timeline and instance.replayed_lsn > end.lsn
-    confirms = end if usable and has_end and needs_rebuild(state, seen) is None else None
-    known = seen.linked.site
-    return SiteReport(*lease_terms(state), known.higher, confirms, is_up(state, seen.linked), known.peer_primary)
+    confirms = end if usable and has_end and needs_rebuild(state, observation) is None else None
+    known = observation.linked.site
+    return SiteReport(*lease_terms(state), known.higher, confirms, is_up(state, observation.linked), known.peer_primary)
 
 
 def is_up(state: ClusterState, linked: Linked, kind: LinkKind = LinkKind.SITE) -> bool:

@@ -38,124 +38,143 @@ _RELEASED_BYTES = 64 * MIB
 """One checkpoint is run for each such amount of released WAL."""
 
 
-def give_up_stalled(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def give_up_stalled(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """End the epoch of a primary whose disk hangs or whose postmaster is stuck, if another member can take over.
 
     In doubt the primary stays, because stopping it would not restore service sooner. PostgreSQL is signalled before the
     local state is written, since that file may be on the same disk and hang too. In that case nothing renews the lease,
     and the guard enforces its deadline.
     """
-    held = may_resume(state, seen)
-    if held is None or seen.postmaster is None:
+    appointment = may_resume(state, observation)
+    if appointment is None or observation.postmaster is None:
         return None
-    stopping = seen.activity is not None and seen.activity.work is Work.SHUTDOWN and seen.activity.done_bytes > 0
-    if stopping and progresses(seen.activity, hung_after_s(policy)):
+    stopping = (
+        observation.activity is not None
+        and observation.activity.work is Work.SHUTDOWN
+        and observation.activity.done_bytes > 0
+    )
+    if stopping and progresses(observation.activity, hung_after_s(policy)):
         return None
-    reason = _why_give_up(held, seen, policy, hung_after_s(policy))
-    return None if reason is None else Decision(reason, (StopPostgres(StopMode.KILL), NoteFenced(held.epoch)))
+    reason = _why_give_up(appointment, observation, policy, hung_after_s(policy))
+    return None if reason is None else Decision(reason, (StopPostgres(StopMode.KILL), NoteFenced(appointment.epoch)))
 
 
-def pass_on(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def pass_on(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Release the lease as soon as the disk hangs on an elected node that is not promoted yet and has nothing to
     lose."""
-    held, instance = may_resume(state, seen), seen.instance
-    if held is None or held.opened or instance is None or not instance.in_recovery or seen.promoting_s is not None:
+    appointment, instance = may_resume(state, observation), observation.instance
+    if (
+        appointment is None
+        or appointment.opened
+        or instance is None
+        or not instance.in_recovery
+        or observation.promoting_s is not None
+    ):
         return None
-    seen = replace(seen, storage=with_queueing(seen.storage))  # a busy disk postpones the promotion too
-    reason = _why_give_up(held, seen, policy, policy.failure_timeout_s) if hangs(seen, policy) else None
-    return None if reason is None else let_go(held, reason)
+    observation = replace(
+        observation, storage=with_queueing(observation.storage)
+    )  # a busy disk postpones the promotion too
+    reason = (
+        _why_give_up(appointment, observation, policy, policy.failure_timeout_s) if hangs(observation, policy) else None
+    )
+    return None if reason is None else let_go(appointment, reason)
 
 
-def _why_give_up(held: Appointment, seen: Observation, policy: Policy, after_s: float) -> str | None:
-    if not seen.successors or not _just_renewed(seen, held, policy):
+def _why_give_up(appointment: Appointment, observation: Observation, policy: Policy, after_s: float) -> str | None:
+    if not observation.successors or not _just_renewed(observation, appointment, policy):
         return None
-    reason = why_stalled(seen.storage, after_s)
-    return None if reason is None else f"{reason}; {', '.join(sorted(seen.successors))} could take over"
+    reason = why_stalled(observation.storage, after_s)
+    return None if reason is None else f"{reason}; {', '.join(sorted(observation.successors))} could take over"
 
 
-def _just_renewed(seen: Observation, held: Appointment, policy: Policy) -> bool:
+def _just_renewed(observation: Observation, appointment: Appointment, policy: Policy) -> bool:
     """Return whether the members' reports are fresh. They arrive with each lease renewal.
 
     `contact_s` cannot be used: it counts what was applied locally, and nothing is applied while the journal is on the
     hung disk. In failsafe mode (R16) there is no quorum to elect another primary.
     """
-    lease = seen.lease
-    if lease is None or lease.epoch != held.epoch or seen.vouched_by is not None:
+    lease = observation.lease
+    if lease is None or lease.epoch != appointment.epoch or observation.vouched_by is not None:
         return False
     return policy.lease_s - lease.left_s <= policy.failure_timeout_s
 
 
-def await_disk(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def await_disk(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Start nothing on a hung disk, because the node process would block in the kernel too."""
-    if seen.postmaster is not None or not hangs(seen, policy):
+    if observation.postmaster is not None or not hangs(observation, policy):
         return None
-    reason = why_stalled(seen.storage, policy.failure_timeout_s)
+    reason = why_stalled(observation.storage, policy.failure_timeout_s)
     return Decision(f"{reason}: waiting for the disk before starting PostgreSQL")
 
 
-def end_stuck(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def end_stuck(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Kill a standby whose postmaster is stuck. It would never stop receiving WAL, so it could not vote (R6).
 
     This happens only during an election. Until then the standby serves its existing connections.
     """
-    storage = seen.storage
-    if state.election is None or seen.postmaster is None or is_writable(seen) or storage is None:
+    storage = observation.storage
+    if state.election is None or observation.postmaster is None or is_writable(observation) or storage is None:
         return None
-    if storage.door_stalled_s <= policy.failure_timeout_s or hangs(seen, policy):
+    if storage.door_stalled_s <= policy.failure_timeout_s or hangs(observation, policy):
         return None
     reason = why_stalled(storage, policy.failure_timeout_s)
     return Decision(f"{reason}: killing PostgreSQL so that this node can vote", (StopPostgres(StopMode.KILL),))
 
 
-def restart_for_logins(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def restart_for_logins(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Restart a server that has lost shared memory. A primary gets here only if no other member can take over."""
-    failed = seen.storage.logins if seen.storage is not None else None
-    if seen.postmaster is None or failed is None or not failed.needs_restart or failed.seconds <= hung_after_s(policy):
+    failed = observation.storage.logins if observation.storage is not None else None
+    if (
+        observation.postmaster is None
+        or failed is None
+        or not failed.needs_restart
+        or failed.seconds <= hung_after_s(policy)
+    ):
         return None
-    if seen.postmaster.age_s < (_USELESS_RESTART_S if failed.never_worked else 3 * hung_after_s(policy)):
+    if observation.postmaster.age_s < (_USELESS_RESTART_S if failed.never_worked else 3 * hung_after_s(policy)):
         return None
     reason = f"every login fails ({failed.error})"
-    return stop(state, seen, policy, reason)
+    return stop(state, observation, policy, reason)
 
 
-def refuse_writes(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def refuse_writes(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Switch to read-only before the disk is full. A primary or standby that cannot write WAL crashes.
 
     Only the default for new transactions changes, so an operator can still free space after `SET
     default_transaction_read_only TO off`.
     """
-    instance = seen.instance
+    instance = observation.instance
     if instance is None:
         return None
-    wanted = room(seen.storage, Room(instance.refuses_writes))
+    wanted = room(observation.storage, Room(instance.refuses_writes))
     if wanted.refuses_writes == instance.refuses_writes:
         return None
     what = "making new transactions read-only" if wanted.refuses_writes else "allowing writes again"
-    return Decision(f"{least_room(seen.storage)}: {what}", (ApplySettings(),))
+    return Decision(f"{least_room(observation.storage)}: {what}", (ApplySettings(),))
 
 
-def remove_wal(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def remove_wal(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Run a checkpoint on a primary with little free space when slots or the archive have released WAL.
 
     Only a checkpoint removes WAL, and a primary that refuses writes would not run one for a long time.
     """
-    instance = seen.instance
-    if instance is None or instance.in_recovery or level(seen.storage, policy) == ROOM:
+    instance = observation.instance
+    if instance is None or instance.in_recovery or level(observation.storage, policy) == ROOM:
         return None
     busy = any(operation.task is None for operation in state.under_way)  # they wait for a checkpoint of their own
-    if busy or seen.checkpointing or wait_after_failed_checkpoint(seen):
+    if busy or observation.checkpointing or wait_after_failed_checkpoint(observation):
         return None
     needed_lsn = instance.lsn - max(instance.slot_wal.values(), default=0)
-    if seen.archived is not None:
-        needed_lsn = min(needed_lsn, seen.archived.lsn)
+    if observation.archived is not None:
+        needed_lsn = min(needed_lsn, observation.archived.lsn)
     # While it accepts writes, only WAL that the last checkpoint would have removed is worth another one.
     surplus_lsn = min(needed_lsn, instance.redo_lsn - _kept_bytes(policy))
     if not instance.refuses_writes and not 0 < instance.oldest_lsn <= surplus_lsn - _RELEASED_BYTES:
         return None
     purpose = f"removing WAL before {needed_lsn // _RELEASED_BYTES}"
-    if seen.checkpointed_operation == purpose:
+    if observation.checkpointed_operation == purpose:
         return None
-    return Decision(f"{least_room(seen.storage)}: running a checkpoint to remove WAL", (Checkpoint(purpose),))
+    return Decision(f"{least_room(observation.storage)}: running a checkpoint to remove WAL", (Checkpoint(purpose),))
 
 
 def _kept_bytes(policy: Policy) -> int:

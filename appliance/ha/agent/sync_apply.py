@@ -20,8 +20,8 @@ def to_load(state: ClusterState, node: str) -> SyncVersion | None:
     Every other node lists a standby that never connects (R5, T7). So after a promotion even the first commit waits, and
     a PostgreSQL that was promoted without being elected acknowledges no commits.
     """
-    held = state.appointment
-    return state.sync_now if held is not None and held.node == node else None
+    appointment = state.appointment
+    return state.sync_now if appointment is not None and appointment.node == node else None
 
 
 def waits_for(state: ClusterState, node: str, *, in_recovery: bool) -> SyncSet | None:
@@ -43,26 +43,26 @@ def needs_no_standby(state: ClusterState, node: str) -> bool:
     return wanted is not None and wanted.k == 0
 
 
-def settle_sync(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def settle_sync(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Finalize the newest set once all four steps of R8 have been observed, in order. Writes never wait for this."""
-    held, instance = may_resume(state, seen), seen.instance
-    if held is None or not held.opened or instance is None or instance.in_recovery or state.settled:
+    appointment, instance = may_resume(state, observation), observation.instance
+    if appointment is None or not appointment.opened or instance is None or instance.in_recovery or state.settled:
         return None
-    newest, progress = state.sync_now, seen.sync
+    newest, progress = state.sync_now, observation.sync
     name = f"synchronous set version {newest.version}"
     if progress.version != newest.version:
         return Decision(f"{name}: checking that it is loaded", (ShowSync(newest.version),))
-    if seen.lease is not None and seen.lease.reads_too_long:
+    if observation.lease is not None and observation.lease.reads_too_long:
         return None  # R9a: this set may allow an election before that read lease ends
-    done = Decision(f"{name} is in effect", (Propose(FinaliseSync(held.epoch, newest.version)),))
-    if not held.before and _same_members(state):
+    done = Decision(f"{name} is in effect", (Propose(FinaliseSync(appointment.epoch, newest.version)),))
+    if not appointment.before and _same_members(state):
         return done
-    if synchronous.makes_wait(newest) and (probing := await_checkpointer(state, seen)):
+    if synchronous.makes_wait(newest) and (probing := await_checkpointer(state, observation)):
         return probing
     return _follow_walsenders(state, instance, progress, name) or _follow_wal(newest, instance, progress, name) or done
 
 
-def await_checkpointer(state: ClusterState, seen: Observation) -> Decision | None:
+def await_checkpointer(state: ClusterState, observation: Observation) -> Decision | None:
     """Probe until commits wait, or do not wait, as the primary's newest set requires (R8 a).
 
     The checkpointer makes that change, but not during a requested checkpoint. So one that can wait comes after this.
@@ -71,9 +71,9 @@ def await_checkpointer(state: ClusterState, seen: Observation) -> Decision | Non
     name, waits = f"synchronous set version {newest.version}", synchronous.makes_wait(newest)
     if waits and not _began_empty(state):
         return None
-    if seen.sync.version != newest.version:
+    if observation.sync.version != newest.version:
         return Decision(f"{name}: checking that it is loaded", (ShowSync(newest.version),))
-    if seen.sync.waits is waits:
+    if observation.sync.waits is waits:
         return None
     return Decision(f"{name}: checking that PostgreSQL's checkpointer has applied it to commits", (ProbeCommit(),))
 

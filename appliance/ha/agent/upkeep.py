@@ -9,9 +9,9 @@ from appliance.ha.model.actions import Decision, EndWalsenders, SynchronizeSubsc
 from appliance.ha.model.observation import Observation
 
 
-def end_foreign_senders(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def end_foreign_senders(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """R7b: only a member's current data directory may confirm commits or use the member's slot."""
-    due = [sender for sender in seen.foreign_senders if sender.terminate]
+    due = [sender for sender in observation.foreign_senders if sender.terminate]
     if not due:
         return None
     names = ", ".join(sorted({sender.description for sender in due}))
@@ -20,12 +20,12 @@ def end_foreign_senders(state: ClusterState, seen: Observation, policy: Policy) 
     )
 
 
-def synchronize_subscriptions(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def synchronize_subscriptions(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """R7b: an apply worker confirms rows to its publisher, so it must wait for the standbys like any client."""
-    if not seen.weak_subscriptions or not state.sync or state.sync_now.wanted.asynchronous:
+    if not observation.weak_subscriptions or not state.sync or state.sync_now.wanted.asynchronous:
         return None
     if not policy.logical.sync_subscriptions:
         return None
-    names = ", ".join(name for _, name in seen.weak_subscriptions)
-    action = SynchronizeSubscriptions(seen.weak_subscriptions)
+    names = ", ".join(name for _, name in observation.weak_subscriptions)
+    action = SynchronizeSubscriptions(observation.weak_subscriptions)
     return Decision(f"setting synchronous_commit = on for subscriptions {names}", (action,))

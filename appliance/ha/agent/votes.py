@@ -20,64 +20,79 @@ NO_SQL_S = 5.0
 """Long enough that a standby which is only busy is not restarted."""
 
 
-def cast_vote(state: ClusterState, seen: Observation) -> Vote | None:
+def cast_vote(state: ClusterState, observation: Observation) -> Vote | None:
     """Return this node's vote in the open election, or None while a condition of R6 does not hold."""
     election = state.election
-    if election is None or seen.notes.pledge != election.number or seen.promised_left_s > 0:
+    if election is None or observation.notes.pledge != election.number or observation.promised_left_s > 0:
         return None
-    if seen.directory.kind is not DirectoryKind.CLUSTER or not same_cluster(state, seen) or needs_rebuild(state, seen):
+    if (
+        observation.directory.kind is not DirectoryKind.CLUSTER
+        or not same_cluster(state, observation)
+        or needs_rebuild(state, observation)
+    ):
         return None
-    position = _final_position(state, seen)
-    return None if position is None else Vote(election.number, seen.me.name, seen.directory.incarnation, position)
+    position = _final_position(state, observation)
+    return (
+        None
+        if position is None
+        else Vote(election.number, observation.me.name, observation.directory.incarnation, position)
+    )
 
 
-def _final_position(state: ClusterState, seen: Observation) -> Position | None:
-    instance = seen.instance
+def _final_position(state: ClusterState, observation: Observation) -> Position | None:
+    instance = observation.instance
     if instance is None:
-        return seen.wal_end
+        return observation.wal_end
     if not instance.detached:
         return None
     if instance.replayed_all:
         return Position(instance.timeline, instance.lsn)
-    if seen.electing_s < REPLAY_GRACE_S or _may_be_fetching(state, seen):
+    if observation.electing_s < REPLAY_GRACE_S or _may_be_fetching(state, observation):
         return None
-    return Position(instance.timeline, instance.lsn) if instance.received_whole else seen.wal_end
+    return Position(instance.timeline, instance.lsn) if instance.received_whole else observation.wal_end
 
 
-def _may_be_fetching(state: ClusterState, seen: Observation) -> bool:
+def _may_be_fetching(state: ClusterState, observation: Observation) -> bool:
     """Return whether a restore_command from before the pledge may still be running."""
-    busy = seen.instance is not None and seen.instance.in_recovery and not seen.instance.replay_waits
+    busy = (
+        observation.instance is not None and observation.instance.in_recovery and not observation.instance.replay_waits
+    )
     replay = last_replay(state)
-    has_replayed = replay is not None and replay.member == seen.me.name
-    return busy and (seen.notes.way is Way.ARCHIVE or has_replayed) and not seen.started_detached
+    has_replayed = replay is not None and replay.member == observation.me.name
+    return busy and (observation.notes.way is Way.ARCHIVE or has_replayed) and not observation.started_detached
 
 
-def replay_pending(seen: Observation) -> bool:
+def replay_pending(observation: Observation) -> bool:
     """Return whether a promotion would have to wait for replay, or proceed without SQL."""
-    return seen.instance is None or not seen.instance.replayed_all
+    return observation.instance is None or not observation.instance.replayed_all
 
 
-def not_promotable(seen: Observation) -> str:
+def not_promotable(observation: Observation) -> str:
     """Explain why a node that votes from its WAL files must not win yet; empty if it may."""
-    if seen.postmaster is None or seen.postmaster.dead:
+    if observation.postmaster is None or observation.postmaster.dead:
         return "PostgreSQL is not running"
-    if seen.instance is None and seen.replay_still_s < REPLAY_IDLE_S:
+    if observation.instance is None and observation.replay_still_s < REPLAY_IDLE_S:
         return "PostgreSQL is still in recovery and accepts no connections"
     return ""
 
 
-def restart_detached(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def restart_detached(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Restart a standby that answers no SQL: only a start without an upstream proves that no more WAL arrives (R6)."""
-    if replayed_timeline(state, seen.me.name, seen.notes.pledge) is not None:
+    if replayed_timeline(state, observation.me.name, observation.notes.pledge) is not None:
         return None
-    if state.election is not None and seen.electing_s >= NO_SQL_S and _may_be_fetching(state, seen):
+    if state.election is not None and observation.electing_s >= NO_SQL_S and _may_be_fetching(state, observation):
         reason = "PostgreSQL may be waiting for the archive during an election: restarting it without an upstream"
         return Decision(reason, (StopPostgres(StopMode.KILL),))
-    if seen.postmaster is None or seen.instance is not None or is_writable(seen) or seen.started_detached:
+    if (
+        observation.postmaster is None
+        or observation.instance is not None
+        or is_writable(observation)
+        or observation.started_detached
+    ):
         return None
-    if state.election is None or min(seen.electing_s, seen.unseen_s) < NO_SQL_S:
+    if state.election is None or min(observation.electing_s, observation.unseen_s) < NO_SQL_S:
         return None
-    if is_working(seen.activity, NO_SQL_S) and not delays_election(seen):
+    if is_working(observation.activity, NO_SQL_S) and not delays_election(observation):
         return None  # a restart would repeat its recovery
     reason = "PostgreSQL does not respond to SQL during an election: restarting it without an upstream"
     return Decision(reason, (StopPostgres(StopMode.KILL),))

@@ -111,13 +111,13 @@ class Prospect:
 
 
 def field(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy) -> Field:
-    now = _simulated(state, reports, policy)
-    votes = {name: seen.report.vote for name, seen in now.reports.items() if seen.report.vote is not None}
-    winner = would_appoint(now)
+    situation = _simulated(state, reports, policy)
+    votes = {name: seen.report.vote for name, seen in situation.reports.items() if seen.report.vote is not None}
+    winner = would_appoint(situation)
     furthest = elections.latest(state.last_known, *map(_position, reports.values()))
-    judged = _votes_check(now.state, tuple(votes.values())) if state.synchronous else None
+    judged = _votes_check(situation.state, tuple(votes.values())) if state.synchronous else None
     names = sorted(state.members)
-    found = [_candidate(now, state.members[name], votes.get(name), furthest, winner) for name in names]
+    found = [_candidate(situation, state.members[name], votes.get(name), furthest, winner) for name in names]
     return Field(tuple(found), judged, furthest)
 
 
@@ -135,12 +135,12 @@ def switchover_winner(
     Unlike in `successor`, the primary shuts down cleanly and the `ready` standbys receive all its WAL. One vote of
     theirs then satisfies R7, even if the synchronous standbys do not vote.
     """
-    now = _simulated(state, reports, policy)
-    ended = min((vote.position for vote in counted_votes(now) if vote.node in ready), default=None)
+    situation = _simulated(state, reports, policy)
+    ended = min((vote.position for vote in counted_votes(situation) if vote.node in ready), default=None)
     if state.primary is None or state.appointment is None or ended is None:
         return None
-    stopped = replace(now.state, lease=LeaseStatus.RELEASED, appointment=replace(state.appointment, ended=ended))
-    winner = would_appoint(replace(now, state=stopped))
+    stopped = replace(situation.state, lease=LeaseStatus.RELEASED, appointment=replace(state.appointment, ended=ended))
+    winner = would_appoint(replace(situation, state=stopped))
     return None if winner is None else winner.node
 
 
@@ -162,7 +162,7 @@ def prospect(
     linked: Linked = UNLINKED,
 ) -> Prospect:
     """Work out what a failover to `target` would lose. `noted_s` is the age of `state.last_known`, if known."""
-    found, held = field(state, reports, policy), state.appointment
+    found, appointment = field(state, reports, policy), state.appointment
     chosen = found.of(target)
     position = chosen.position if chosen is not None else None
     known, age_s = last_known(state, reports, noted_s)
@@ -173,7 +173,7 @@ def prospect(
     lossless = state.synchronous and obstacle is None
     return Prospect(
         target=target,
-        primary=held.node if held is not None else "",
+        primary=appointment.node if appointment is not None else "",
         known=known,
         known_age_s=age_s,
         candidates=tuple(c for c in found.candidates if state.members[c.member].role is not NodeRole.WITNESS),
@@ -220,9 +220,9 @@ def _warnings(
 
 
 def _may_write(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy) -> str:
-    now = _simulated(state, reports, policy)
-    cast = cast_votes(now)
-    refused = elections.may_run_on(now.state, cast) or elections.vouched_for(now.state, cast)
+    situation = _simulated(state, reports, policy)
+    cast = cast_votes(situation)
+    refused = elections.may_run_on(situation.state, cast) or elections.vouched_for(situation.state, cast)
     return Refusal.parse(refused).message
 
 
@@ -275,8 +275,8 @@ def last_known(
     state: ClusterState, reports: Mapping[str, ReportSeen], noted_s: float | None
 ) -> tuple[Position | None, float | None]:
     """Return the last primary's position, from its last report or from the log, and its age if that is known."""
-    held = state.appointment
-    seen = reports.get(held.node) if held is not None else None
+    appointment = state.appointment
+    seen = reports.get(appointment.node) if appointment is not None else None
     reported = _position(seen) if seen is not None and seen.report.in_recovery is False else None
     if seen is not None and reported is not None and (state.last_known is None or reported >= state.last_known):
         return reported, seen.age_s
@@ -322,73 +322,81 @@ def _position(seen: ReportSeen) -> Position | None:
 
 
 def _candidate(
-    now: Situation, member: Member, vote: Vote | None, furthest: Position | None, winner: Vote | None
+    situation: Situation, member: Member, vote: Vote | None, furthest: Position | None, winner: Vote | None
 ) -> Candidate:
-    seen = now.reports.get(member.name)
+    seen = situation.reports.get(member.name)
     position = vote.position if vote is not None else _position(seen) if seen is not None else None
-    behind = data_loss.lacking(now.state.timelines, furthest, position) if furthest and position else None
+    behind = data_loss.lacking(situation.state.timelines, furthest, position) if furthest and position else None
     found = Candidate(
         member=member.name,
         position=position,
         behind_bytes=behind,
         streaming=seen is not None and seen.report.streaming,
         age_s=seen.age_s if seen is not None else None,
-        checks=_checks(now, member, vote, behind),
+        checks=_checks(situation, member, vote, behind),
     )
     if winner is None or vote is None:
         return found
     if winner.node == member.name:
         return replace(found, wins=True)
-    return replace(found, after=_why_after(now, winner, vote))
+    return replace(found, after=_why_after(situation, winner, vote))
 
 
-def _checks(now: Situation, member: Member, vote: Vote | None, behind: int | None) -> tuple[Check, ...]:
-    seen, data = now.reports.get(member.name), has_data(member)
+def _checks(situation: Situation, member: Member, vote: Vote | None, behind: int | None) -> tuple[Check, ...]:
+    seen, data = situation.reports.get(member.name), has_data(member)
     if member.role is NodeRole.WITNESS:
         return (data,)
-    found = [data, reachable(seen, member.name), tags(member), watchdog(seen, member.name), _room(now, member.name)]
+    found = [
+        data,
+        reachable(seen, member.name),
+        tags(member),
+        watchdog(seen, member.name),
+        _room(situation, member.name),
+    ]
     if vote is None:
         return tuple(found)
-    refused = elections.eligible(now.state, vote)
+    refused = elections.eligible(situation.state, vote)
     if refused is not None:
         code, detail = Refusal.parse(refused)
         return (*found, Check(code, member.name, False, detail))
-    if progress.reverted(now.state, vote):
+    if progress.reverted(situation.state, vote):
         detail = f"has less WAL than it had before, up to {data_loss.shown(vote.position)}: {_FORCE}"
         return (*found, Check("candidate.reverted", member.name, False, detail))
     if seen is not None and seen.report.not_promotable:
         return (*found, Check("candidate.not_ready", member.name, False, seen.report.not_promotable))
-    if elections.astray(now.state, vote):
+    if elections.astray(situation.state, vote):
         detail = f"has diverged, with WAL up to {data_loss.shown(vote.position)}: {_FORCE}"
         return (*found, Check("candidate.astray", member.name, False, detail))
-    votes = cast_votes(now)
-    known = (v for v in votes if elections.eligible(now.state, v) is None and not elections.astray(now.state, v))
-    found.append(_behind(now, vote, elections.best(known)))
-    if not now.state.synchronous:
-        found.append(_lag(now, vote, behind))
+    votes = cast_votes(situation)
+    known = (
+        v for v in votes if elections.eligible(situation.state, v) is None and not elections.astray(situation.state, v)
+    )
+    found.append(_behind(situation, vote, elections.best(known)))
+    if not situation.state.synchronous:
+        found.append(_lag(situation, vote, behind))
     return tuple(found)
 
 
-def _room(now: Situation, name: str) -> Check:
-    storage = storage_of(now, name)
-    ok = level(storage, now.policy) > NO_ROOM
+def _room(situation: Situation, name: str) -> Check:
+    storage = storage_of(situation, name)
+    ok = level(storage, situation.policy) > NO_ROOM
     free = min((place.free_bytes for _, place in places(storage) if place.free_bytes is not None), default=None)
     detail = "free disk space is unknown" if free is None else f"{free} bytes free"
     return Check("candidate.room", name, ok, detail if ok else f"{detail}: it could not accept writes")
 
 
-def _behind(now: Situation, vote: Vote, top: Vote | None) -> Check:
+def _behind(situation: Situation, vote: Vote, top: Vote | None) -> Check:
     at = data_loss.shown(vote.position)
     if top is None or vote.position >= top.position:
         return Check("candidate.behind", vote.node, True, f"at {at}; no voting member has more WAL")
-    lacks = data_loss.lacking(now.state.timelines, top.position, vote.position)
+    lacks = data_loss.lacking(situation.state.timelines, top.position, vote.position)
     by = "an unknown amount" if lacks is None else f"{lacks} bytes"
     return Check("candidate.behind", vote.node, False, f"{by} behind {top.node}, at {at}")
 
 
-def _lag(now: Situation, vote: Vote, behind: int | None) -> Check:
-    refused = elections.within_lag(now.state, vote.position)
-    limit = now.policy.maximum_lag_on_failover_bytes
+def _lag(situation: Situation, vote: Vote, behind: int | None) -> Check:
+    refused = elections.within_lag(situation.state, vote.position)
+    limit = situation.policy.maximum_lag_on_failover_bytes
     known = "the lag is unknown" if behind is None else f"{behind} bytes behind the last known position"
     if refused is None:
         return Check("candidate.lagging", vote.node, True, f"{known}, maximum_lag_on_failover is {limit}")
@@ -396,12 +404,12 @@ def _lag(now: Situation, vote: Vote, behind: int | None) -> Check:
     return Check(code, vote.node, False, detail)
 
 
-def _why_after(now: Situation, winner: Vote, vote: Vote) -> str:
+def _why_after(situation: Situation, winner: Vote, vote: Vote) -> str:
     """Name the first criterion by which the winner ranks higher."""
-    unfit = faults(now.reports.get(vote.node))
-    if len(unfit) > len(faults(now.reports.get(winner.node))):
+    unfit = faults(situation.reports.get(vote.node))
+    if len(unfit) > len(faults(situation.reports.get(winner.node))):
         return f"{winner.node} has fewer faults; on {vote.node}, {unfit[0].message}"
-    pairs = zip(rank(now, winner), rank(now, vote), _ORDER, strict=True)
+    pairs = zip(rank(situation, winner), rank(situation, vote), _ORDER, strict=True)
     return next(
         (f"{winner.node} {detail}" for one, other, detail in pairs if one > other),
         f"{winner.node} wins the tie by name",

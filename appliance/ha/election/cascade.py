@@ -106,15 +106,15 @@ def _replicate_from(state: ClusterState, name: str) -> str:
 
 def _streams(state: ClusterState, reports: Mapping[str, ReportSeen], policy: Policy, name: str) -> bool:
     """Return whether a recent report shows it streaming on the primary's timeline, with its registered data."""
-    member, seen, held = state.members.get(name), reports.get(name), state.appointment
-    if member is None or seen is None or held is None or seen.age_s > policy.failure_timeout_s:
+    member, seen, appointment = state.members.get(name), reports.get(name), state.appointment
+    if member is None or seen is None or appointment is None or seen.age_s > policy.failure_timeout_s:
         return False
     if member.role is NodeRole.WITNESS or member.rebuilding or member.leaving or name in state.about_to_stop:
         return False
     report = seen.report
     if not (report.streaming and report.in_recovery) or report.ending or report.wants_rebuild:
         return False
-    same = (report.incarnation, report.timeline) == (member.incarnation, held.timeline)
+    same = (report.incarnation, report.timeline) == (member.incarnation, appointment.timeline)
     return same and stalled_s(report.storage) <= policy.failure_timeout_s
 
 

@@ -41,15 +41,15 @@ def initialised_check(state: ClusterState) -> Check:
 
 def cluster_checks(state: ClusterState, expected_primary: str, *, needs_primary: bool) -> tuple[Check, ...]:
     checks = [initialised_check(state)]
-    held = state.appointment
+    appointment = state.appointment
     if needs_primary:
-        ok = state.primary is not None and held is not None and held.opened
+        ok = state.primary is not None and appointment is not None and appointment.opened
         missing = "there is no running primary: use `appliance failover --to MEMBER`"
         missing = missing if state.standby is None else "a standby cluster has no primary"
-        detail = f"{state.primary} is the primary of epoch {held.epoch}" if ok and held else missing
+        detail = f"{state.primary} is the primary of epoch {appointment.epoch}" if ok and appointment else missing
         checks.append(Check("cluster.primary", "", ok, detail))
     if expected_primary:
-        ok = held is not None and held.node == expected_primary and state.lease is LeaseStatus.HELD
+        ok = appointment is not None and appointment.node == expected_primary and state.lease is LeaseStatus.HELD
         detail = f"the primary is {state.primary}" if state.primary else "there is no primary"
         checks.append(Check("cluster.primary_name", "", ok, detail))
     return (*checks, conflicts.FAILOVER.idle_check(state, NO_PRIMARY_CHANGE))
@@ -125,8 +125,13 @@ def reachable(seen: ReportSeen | None, name: str) -> Check:
 
 
 def _streaming(state: ClusterState, seen: ReportSeen | None, name: str) -> Check:
-    held = state.appointment
-    ok = seen is not None and held is not None and seen.report.streaming and seen.report.timeline == held.timeline
+    appointment = state.appointment
+    ok = (
+        seen is not None
+        and appointment is not None
+        and seen.report.streaming
+        and seen.report.timeline == appointment.timeline
+    )
     doing = seen.report.doing if seen is not None else ""
     detail = "is streaming from the primary" if ok else f"is not streaming from the primary: {doing or _SEE_LOG}"
     if state.primary is None:

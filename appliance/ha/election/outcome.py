@@ -28,8 +28,8 @@ def summary(
     The election's reason is included verbatim. It is left out only for a switchover that went as requested,
     where the primary shut down cleanly.
     """
-    held, election, operation = state.appointment, state.election, state.running_operation()
-    assert held is not None
+    appointment, election, operation = state.appointment, state.election, state.running_operation()
+    assert appointment is not None
     assert election is not None
     if state.last_primary is None:
         why = f" (site {state.site.term.cause})" if state.site is not None else ""
@@ -37,30 +37,30 @@ def summary(
             f"Promotion of the standby cluster to {winner.node}{why},"
             f" with the source's WAL up to {data_loss.shown(winner.position)}"
         )
-    possible = possible_loss(state, held, winner, votes)
+    possible = possible_loss(state, appointment, winner, votes)
     loss = _loss_in_words(possible, state, winner, votes, facts)
-    if possible is Loss.UNACKNOWLEDGED and commit_wait_epoch != held.epoch:  # R5b
+    if possible is Loss.UNACKNOWLEDGED and commit_wait_epoch != appointment.epoch:  # R5b
         loss += ", unless a cancel or a termination ended its wait for a standby"
-    if winner.node == held.node:
-        return f"Re-election of {held.node}: {election.reason}; {loss}"
+    if winner.node == appointment.node:
+        return f"Re-election of {appointment.node}: {election.reason}; {loss}"
     if operation is None or operation.kind is not OperationKind.SWITCHOVER:
-        return f"Failover from {held.node} to {winner.node}: {election.reason}; {loss}"
-    headline = f"Planned switchover from {held.node} to {winner.node}"
-    if held.ended is None or operation.target not in {"", winner.node}:
+        return f"Failover from {appointment.node} to {winner.node}: {election.reason}; {loss}"
+    headline = f"Planned switchover from {appointment.node} to {winner.node}"
+    if appointment.ended is None or operation.target not in {"", winner.node}:
         return f"{headline}: {election.reason}; {loss}"
     return f"{headline} ({operation.reason}); {loss}" if operation.reason else f"{headline}; {loss}"
 
 
-def possible_loss(state: ClusterState, held: Appointment, winner: Vote, votes: tuple[Vote, ...]) -> Loss:
+def possible_loss(state: ClusterState, appointment: Appointment, winner: Vote, votes: tuple[Vote, ...]) -> Loss:
     """Claim that nothing is lost only where R7 guarantees it."""
     if elections.winner_refused(state, winner, votes) is not None:
         return Loss.ACCEPTED
     if state.recovery.number > (state.history[-1].recovery if state.history else 0):
         # R13a: the lost majority may have acknowledged commits that this log knows nothing about.
         return Loss.AFTER_RECOVERY
-    if held.timeline == state.backups.restored_timeline:
+    if appointment.timeline == state.backups.restored_timeline:
         return Loss.AFTER_RESTORE
-    if held.ended is not None and winner.position >= held.ended:
+    if appointment.ended is not None and winner.position >= appointment.ended:
         return Loss.NONE
     return Loss.UNACKNOWLEDGED if state.synchronous else Loss.ASYNCHRONOUS
 

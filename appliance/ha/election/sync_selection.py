@@ -52,16 +52,16 @@ def wanted_now(
     reporting. Nor does a stall count against a standby for as long as the primary's own disk is stalled: no other set
     would let a commit finish, and shared storage returns for all members at once.
     """
-    held = state.appointment
-    if held is None:
+    appointment = state.appointment
+    if appointment is None:
         return None
     newest = state.sync_now.wanted
     if policy.synchronous_mode == "off":
         return _to_asynchronous(state)
-    primary = reports.get(held.node)
+    primary = reports.get(appointment.node)
     if primary is None or primary.age_s > policy.failure_timeout_s / 2 or primary.report.in_recovery is not False:
         return None
-    able = [m for m in state.members.values() if m.name != held.node and may_be_waited_for(m)]
+    able = [m for m in state.members.values() if m.name != appointment.node and may_be_waited_for(m)]
     # After failure_timeout is lowered, members may still report at the old pace, so count from that change.
     heard = {name: replace(seen, age_s=min(seen.age_s, leader.config_s)) for name, seen in reports.items()}
     standbys = [_standby(member, newest, policy, primary.report, heard, leader.primary_stall_s) for member in able]
@@ -69,7 +69,7 @@ def wanted_now(
     near = _near(there, policy.maximum_lag_on_syncnode_bytes)
     elsewhere = [s for s in near if relay(state, heard, policy, s.member.name)]
     stopping = [s for s in near if s.member.name in state.about_to_stop or heard[s.member.name].report.ending]
-    near, own = _without(stopping, _without(elsewhere, near, policy), policy), state.members.get(held.node)
+    near, own = _without(stopping, _without(elsewhere, near, policy), policy), state.members.get(appointment.node)
     for unfit in ([s for s in near if s.full], [s for s in near if s.slow]):
         fit = _without(unfit, near, policy)
         # A poor candidate in another zone still keeps the commits if the primary's zone is lost.

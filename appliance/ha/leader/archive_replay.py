@@ -22,14 +22,14 @@ SILENCE_S = 15.0
 _NOTHING_MORE = ", which has no further WAL"
 
 
-def begin_replay(now: Situation, winner: Vote, votes: tuple[Vote, ...]) -> Plan | None:
+def begin_replay(situation: Situation, winner: Vote, votes: tuple[Vote, ...]) -> Plan | None:
     """Return the plan that goes before the winner's appointment, if any."""
-    state = now.state
-    if not sources.has_archive(state, now.policy):
+    state = situation.state
+    if not sources.has_archive(state, situation.policy):
         return None
     if winner.node in finished_members(state) or _is_skipped(state) or not _may_lose_commits(state, winner, votes):
         return None
-    command = BeginReplay(winner.election, winner.node, winner.position, now.wall_time)
+    command = BeginReplay(winner.election, winner.node, winner.position, situation.wall_time)
     return Plan(f"{winner.node} replays the archive before its promotion", (command,))
 
 
@@ -56,60 +56,64 @@ def _may_lose_commits(state: ClusterState, winner: Vote, votes: tuple[Vote, ...]
 
 def _has_last_primary(state: ClusterState, votes: tuple[Vote, ...]) -> bool:
     """Return whether the last primary has voted. It has all the WAL that it has archived."""
-    held = state.last_primary
-    if held is None or sources.follows_recovery(state):
+    appointment = state.last_primary
+    if appointment is None or sources.follows_recovery(state):
         return False
-    own = (vote for vote in votes if (vote.node, vote.incarnation) == (held.node, held.incarnation))
+    own = (vote for vote in votes if (vote.node, vote.incarnation) == (appointment.node, appointment.incarnation))
     return any(elections.winner_refused(state, vote, votes) is None for vote in own)
 
 
-def advance_replay(now: Situation) -> Plan | None:
+def advance_replay(situation: Situation) -> Plan | None:
     """End the replay at the end of the archive, or when it stands still. No later rule runs meanwhile."""
-    replay = sources.running_replay(now.state)
+    replay = sources.running_replay(situation.state)
     if replay is None:
         return None
-    if reason := _why_interrupted(now, replay):
-        return _end(now, replay, f"{replay.member} has stopped replaying the archive: {reason}", interrupted=True)
-    stands_still = standstill_s(now, now.leader.election_s, [replay.member]) > STANDSTILL_S
+    if reason := _why_interrupted(situation, replay):
+        return _end(situation, replay, f"{replay.member} has stopped replaying the archive: {reason}", interrupted=True)
+    stands_still = standstill_s(situation, situation.leader.election_s, [replay.member]) > STANDSTILL_S
     found = replay.found
     if found is None:
         if stands_still:
-            return _end(now, replay, f"{replay.member} could not search the archive; see `appliance logs`")
+            return _end(situation, replay, f"{replay.member} could not search the archive; see `appliance logs`")
         return Plan(f"{replay.member} is searching the archive for WAL that it lacks")
     problems = "".join(f"; {problem}" for problem in found.problems)
     if found.position is None:
-        return _end(now, replay, f"{replay.member} has replayed nothing from the archive{problems or _NOTHING_MORE}")
-    reached = _replayed(now, replay)
+        return _end(
+            situation, replay, f"{replay.member} has replayed nothing from the archive{problems or _NOTHING_MORE}"
+        )
+    reached = _replayed(situation, replay)
     end = data_loss.shown(found.position)
     if reached.lsn >= found.position.lsn:
         amount = found.position.lsn - replay.start.lsn
-        return _end(now, replay, f"{replay.member} has replayed {amount} bytes from the archive, up to {end}{problems}")
+        return _end(
+            situation, replay, f"{replay.member} has replayed {amount} bytes from the archive, up to {end}{problems}"
+        )
     if stands_still:
-        return _end(now, replay, stalled_result(replay, reached))
+        return _end(situation, replay, stalled_result(replay, reached))
     return Plan(
         f"{replay.member} is replaying the archive up to {end}; {found.position.lsn - reached.lsn} bytes are left"
     )
 
 
-def _why_interrupted(now: Situation, replay: ArchiveReplay) -> str:
-    silent_s = unheard_s(now, replay.member)
+def _why_interrupted(situation: Situation, replay: ArchiveReplay) -> str:
+    silent_s = unheard_s(situation, replay.member)
     if silent_s > SILENCE_S:
         return f"it has not reported for {silent_s:.0f} s"
-    if operation_id(now.state) != replay.operation:
+    if operation_id(situation.state) != replay.operation:
         return "an operator has requested another failover"
-    votes = tuple(vote for vote in counted_votes(now) if vote.node != replay.member)
-    return "the last primary is back" if _has_last_primary(now.state, votes) else ""
+    votes = tuple(vote for vote in counted_votes(situation) if vote.node != replay.member)
+    return "the last primary is back" if _has_last_primary(situation.state, votes) else ""
 
 
-def _replayed(now: Situation, replay: ArchiveReplay) -> Position:
-    seen = now.reports.get(replay.member)
+def _replayed(situation: Situation, replay: ArchiveReplay) -> Position:
+    seen = situation.reports.get(replay.member)
     if seen is None or not seen.report.in_recovery:
         return replay.start
     return Position(seen.report.timeline, seen.report.replayed_lsn)
 
 
-def _end(now: Situation, replay: ArchiveReplay, result: str, *, interrupted: bool = False) -> Plan:
-    return Plan(result, (EndReplay(replay.election, result, interrupted, now.wall_time),))
+def _end(situation: Situation, replay: ArchiveReplay, result: str, *, interrupted: bool = False) -> Plan:
+    return Plan(result, (EndReplay(replay.election, result, interrupted, situation.wall_time),))
 
 
 def replay_note(state: ClusterState, winner: Vote) -> str:

@@ -51,16 +51,20 @@ def expiry_member(state: ClusterState, reports: Reports) -> str:
 
 def restore_members(state: ClusterState, reports: Reports) -> list[str]:
     """Return the members that can become the restored primary: standbys first, then by free disk space."""
-    held = state.appointment
+    appointment = state.appointment
     able = [
         name
         for name, member in sorted(state.members.items())
         if member.role is not NodeRole.WITNESS and not member.leaving and elections.excluded(state, name) is None
         if name in reports and reports[name].age_s <= FRESH_S
     ]
-    if held is not None and held.timeline == state.backups.restored_timeline:
+    if appointment is not None and appointment.timeline == state.backups.restored_timeline:
         # Its directory from the previous restore may not be installed yet.
-        able = [name for name in able if name != held.node or reports[name].report.incarnation == held.incarnation]
+        able = [
+            name
+            for name in able
+            if name != appointment.node or reports[name].report.incarnation == appointment.incarnation
+        ]
     last = next((each for each in reversed(state.operations) if each.kind is OperationKind.RESTORE), None)
     begun = last.target if last is not None and last.phase is Phase.FAILED else ""  # its copy is continued
     return sorted(able, key=lambda name: (name == state.primary, name != begun, -_free_bytes(reports[name]) >> 30))

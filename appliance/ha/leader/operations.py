@@ -161,10 +161,10 @@ def spec_of(kind: str) -> OperationSpec[Any]:
     return _BY_KIND[kind] if feature is None else feature.load(feature.operations[kind])
 
 
-def take_turns(now: Situation) -> Plan | None:
+def take_turns(situation: Situation) -> Plan | None:
     """Advance the first operation in progress that has a step to take."""
-    for operation in now.state.under_way:
+    for operation in situation.state.under_way:
         advance = spec_of(operation.kind).advance
-        if advance is not None and (plan := advance(now, operation)) is not None:
+        if advance is not None and (plan := advance(situation, operation)) is not None:
             return plan
     return None

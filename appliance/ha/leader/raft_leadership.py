@@ -79,12 +79,12 @@ def heir(
     `caught_up` lists the peers that have the leader's whole log on disk. A transfer to any other would block the log
     while that peer catches up.
     """
-    held, others = state.appointment, replicas.voters & replicas.up - {replicas.leader}
-    if held is not None and state.election is not None and held.node not in replicas.up:
-        everyone = replicas.up | {held.node}
+    appointment, others = state.appointment, replicas.voters & replicas.up - {replicas.leader}
+    if appointment is not None and state.election is not None and appointment.node not in replicas.up:
+        everyone = replicas.up | {appointment.node}
         bridges = (n for n in sorted(others.intersection(caught_up)) if _reaches(reports, n, everyone))
         return next(bridges, None)
-    if held is None or not held.opened or state.primary is None:
+    if appointment is None or not appointment.opened or state.primary is None:
         return None
     known = (state.members.get(name) for name in sorted(others.intersection(caught_up)))
     able = [member for member in known if member is not None and votes_in_raft(state, member)]

@@ -34,92 +34,100 @@ _REPLAYED_S = 0.5
 _TRANSIENT = frozenset({"candidate.lagging", "candidate.replay", "candidate.slots"})
 
 
-def advance_operation(now: Situation) -> Plan | None:
+def advance_operation(situation: Situation) -> Plan | None:
     """Move the running switchover or failover to its next phase."""
-    operation = now.state.running_operation()
+    operation = situation.state.running_operation()
     if operation is None:
         return None
-    step = _next_phase(now, operation)
+    step = _next_phase(situation, operation)
     if step is None:
         return None
     phase, detail = step
     if phase.ended:
-        detail += overrun_warning(now.state, operation, now.wall_s)
-    command = AdvanceOperation(operation.id, phase, now.wall_time, detail)
+        detail += overrun_warning(situation.state, operation, situation.wall_s)
+    command = AdvanceOperation(operation.id, phase, situation.wall_time, detail)
     return Plan(f"{operation.kind} {operation.id}: {detail}", (command,))
 
 
-def _next_phase(now: Situation, operation: Operation) -> tuple[Phase, str] | None:
-    state, held = now.state, now.state.appointment
-    if held is None:
+def _next_phase(situation: Situation, operation: Operation) -> tuple[Phase, str] | None:
+    state, appointment = situation.state, situation.state.appointment
+    if appointment is None:
         return (Phase.FAILED, "the cluster is not bootstrapped")
-    if held.epoch > operation.epoch:
-        return _after_appointment(now, operation)
+    if appointment.epoch > operation.epoch:
+        return _after_appointment(situation, operation)
     if state.lease is not LeaseStatus.HELD:
         if operation.phase in {Phase.REQUESTED, Phase.STOPPING}:
             stopped = "has stopped" if state.lease is LeaseStatus.RELEASED else "has lost its lease"
-            return (Phase.ELECTING, f"{held.node} {stopped}" if operation.source else "there is no primary")
-        return _fail_without_winner(now, operation, now.leader.phase_s)
+            return (Phase.ELECTING, f"{appointment.node} {stopped}" if operation.source else "there is no primary")
+        return _fail_without_winner(situation, operation, situation.leader.phase_s)
     if operation.phase is Phase.REQUESTED:
-        return _may_stop(now, operation)
+        return _may_stop(situation, operation)
     return None
 
 
-def _fail_without_winner(now: Situation, operation: Operation, waited_s: float) -> tuple[Phase, str] | None:
+def _fail_without_winner(situation: Situation, operation: Operation, waited_s: float) -> tuple[Phase, str] | None:
     """Fail the operation if no member can win. The election stays open, so the operator can make another request."""
-    votes = counted_votes(now)
-    refused = next((elections.may_appoint(now.state, v.node, votes) for v in votes if v.node == operation.target), None)
+    votes = counted_votes(situation)
+    refused = next(
+        (elections.may_appoint(situation.state, v.node, votes) for v in votes if v.node == operation.target), None
+    )
     if refused is not None and refused.startswith("loss."):
         return (Phase.FAILED, refused)
-    limit_s = max(ELECTING_LIMIT_S, 2 * now.policy.ttl_s)
-    replay = last_replay(now.state)
+    limit_s = max(ELECTING_LIMIT_S, 2 * situation.policy.ttl_s)
+    replay = last_replay(situation.state)
     if replay is not None:  # its end has opened the election
-        waited_s = min(waited_s, now.leader.election_s)
-    if standstill_s(now, waited_s, now.state.members) <= limit_s or choose(now, votes):
+        waited_s = min(waited_s, situation.leader.election_s)
+    if standstill_s(situation, waited_s, situation.state.members) <= limit_s or choose(situation, votes):
         return None
-    reason = f"no primary was elected within {limit_s:.0f} s: {why_no_winner(now, votes)}"
+    reason = f"no primary was elected within {limit_s:.0f} s: {why_no_winner(situation, votes)}"
     return (Phase.FAILED, reason if replay is None else f"{reason}; {replay.result}")
 
 
-def _after_appointment(now: Situation, operation: Operation) -> tuple[Phase, str] | None:
-    held = now.state.appointment
-    assert held is not None
-    if held.opened:
-        summary = f"{held.node} is primary on timeline {held.timeline}"
-        slow_disk = why_slow(storage_of(now, operation.source))
-        if operation.target == held.node or (not operation.target and held.node != operation.source):
-            return result_of_move(now.state, operation, summary, slow_disk)
+def _after_appointment(situation: Situation, operation: Operation) -> tuple[Phase, str] | None:
+    appointment = situation.state.appointment
+    assert appointment is not None
+    if appointment.opened:
+        summary = f"{appointment.node} is primary on timeline {appointment.timeline}"
+        slow_disk = why_slow(storage_of(situation, operation.source))
+        if operation.target == appointment.node or (not operation.target and appointment.node != operation.source):
+            return result_of_move(situation.state, operation, summary, slow_disk)
         wanted = operation.target or "another member"
-        return (Phase.FAILED, result_of_move(now.state, operation, f"{summary}, not {wanted}", slow_disk)[1])
+        return (Phase.FAILED, result_of_move(situation.state, operation, f"{summary}, not {wanted}", slow_disk)[1])
     if operation.phase in {Phase.REQUESTED, Phase.STOPPING, Phase.ELECTING}:
-        return (Phase.PROMOTING, f"{held.node} was elected as primary of epoch {held.epoch}")
+        return (Phase.PROMOTING, f"{appointment.node} was elected as primary of epoch {appointment.epoch}")
     # If the winner is lost before it accepts writes, the next election may still choose the operation's target.
-    return None if now.state.lease is LeaseStatus.HELD else _fail_without_winner(now, operation, now.leader.election_s)
+    return (
+        None
+        if situation.state.lease is LeaseStatus.HELD
+        else _fail_without_winner(situation, operation, situation.leader.election_s)
+    )
 
 
-def _may_stop(now: Situation, operation: Operation) -> tuple[Phase, str] | None:
+def _may_stop(situation: Situation, operation: Operation) -> tuple[Phase, str] | None:
     """Repeat the checks before the primary is stopped. Up to this point, nothing has changed."""
     if not operation.source:
         return None
-    source = fresh(now, operation.source)
-    stalled_s = standstill_s(now, now.leader.phase_s, awaited_members(now.state, operation))
+    source = fresh(situation, operation.source)
+    stalled_s = standstill_s(situation, situation.leader.phase_s, awaited_members(situation.state, operation))
     if source is None:
         # In a failover the primary may be down, and its lease then expires. A switchover needs it running.
         waits = operation.kind is OperationKind.FAILOVER or stalled_s <= CHECKPOINT_WAIT_S
         return None if waits else (Phase.FAILED, f"{operation.source} is not reporting")
-    failed = refusal(checks := _checks_again(now, operation))
+    failed = refusal(checks := _checks_again(situation, operation))
     if failed is not None:
         # One late report must not waste minutes of checkpoints.
-        may_pass = failed.code in _TRANSIENT or now.leader.phase_s > CHECKPOINT_WAIT_S
+        may_pass = failed.code in _TRANSIENT or situation.leader.phase_s > CHECKPOINT_WAIT_S
         catches_up = may_pass and stalled_s <= CHECKPOINT_WAIT_S
         return None if catches_up else (Phase.FAILED, f"{failed.code}: {describe(failed)}")
-    if operation.kind is OperationKind.FAILOVER and successors(now.state, now.reports, now.policy, operation.source):
+    if operation.kind is OperationKind.FAILOVER and successors(
+        situation.state, situation.reports, situation.policy, operation.source
+    ):
         return (Phase.STOPPING, f"stopping {operation.source} without a checkpoint")
     checkpointed = source.report.checkpointed_operation == operation.id
-    if needs_hold(now.state, now.policy, operation):  # the primary asks for it once `is_prepared` holds
-        step = after_hold(operation, now.policy, source.report, stalled_s - CHECKPOINT_WAIT_S)
-    elif stalled_s > CHECKPOINT_WAIT_S or is_prepared(now.state, operation, source.report, now.reports):
-        late = f"no checkpoint completed within {now.leader.phase_s:.0f} s; shutdown may take longer"
+    if needs_hold(situation.state, situation.policy, operation):  # the primary asks for it once `is_prepared` holds
+        step = after_hold(operation, situation.policy, source.report, stalled_s - CHECKPOINT_WAIT_S)
+    elif stalled_s > CHECKPOINT_WAIT_S or is_prepared(situation.state, operation, source.report, situation.reports):
+        late = f"no checkpoint completed within {situation.leader.phase_s:.0f} s; shutdown may take longer"
         step = (Phase.STOPPING, "checkpoint complete" if checkpointed else late)
     else:
         return None
@@ -128,7 +136,7 @@ def _may_stop(now: Situation, operation: Operation) -> tuple[Phase, str] | None:
     request = _request(operation)
     if request.max_stop_s and not checkpointed:
         return (Phase.FAILED, "operation.stop: no checkpoint has completed, so writes may stop longer than --max-stop")
-    stop = write_stop_check(request, now, checks)
+    stop = write_stop_check(request, situation, checks)
     return step if stop.ok else (Phase.FAILED, f"{stop.code}: {stop.detail}")
 
 
@@ -170,14 +178,14 @@ def _promotion_wait_s(candidate: Report) -> float:
     return replay_left_s(candidate) + (disk_s if disk_s > SLOW_WRITE_S else 0.0)
 
 
-def _checks_again(now: Situation, operation: Operation) -> tuple[Check, ...]:
+def _checks_again(situation: Situation, operation: Operation) -> tuple[Check, ...]:
     """Run the request's checks again on the current state."""
-    idle = replace(now.state, operations=())
+    idle = replace(situation.state, operations=())
     if operation.kind is OperationKind.FAILOVER:
         loss = operation.allow_data_loss
-        return failover_checks(idle, now.reports, now.policy, operation.target, allow_data_loss=loss)
+        return failover_checks(idle, situation.reports, situation.policy, operation.target, allow_data_loss=loss)
     request = replace(_request(operation), to=operation.target)
-    return requested_checks(request, replace(now, state=idle))
+    return requested_checks(request, replace(situation, state=idle))
 
 
 def _request(operation: Operation) -> Switchover:
@@ -185,9 +193,9 @@ def _request(operation: Operation) -> Switchover:
     return request_of(operation, Switchover) or Switchover(operation.target)
 
 
-def begin_due(now: Situation, operation: Operation, epoch: int) -> tuple[Check | None, BeginScheduled]:
+def begin_due(situation: Situation, operation: Operation, epoch: int) -> tuple[Check | None, BeginScheduled]:
     """Return the check that a scheduled switchover fails, if any, and the command that starts it."""
-    request, begin = _request(operation), (operation.id, epoch, now.wall_time)
-    target = target_of(request, now)
+    request, begin = _request(operation), (operation.id, epoch, situation.wall_time)
+    target = target_of(request, situation)
     command = BeginScheduled(*begin) if target == operation.target else BeginScheduledTo(*begin, target=target)
-    return refusal(requested_checks(request, now)), command
+    return refusal(requested_checks(request, situation)), command

@@ -28,22 +28,25 @@ def why_unclean(state: ClusterState, member: str) -> str:
     return f"{member} did not shut down cleanly" + (f" (PostgreSQL was killed because {killed})" if killed else "")
 
 
-def election_facts(now: Situation, winner: Vote, votes: tuple[Vote, ...]) -> ElectionFacts:
-    state = now.state
-    held = state.last_primary
-    if held is None:
+def election_facts(situation: Situation, winner: Vote, votes: tuple[Vote, ...]) -> ElectionFacts:
+    state = situation.state
+    appointment = state.last_primary
+    if appointment is None:
         return ElectionFacts()
     stop = primary_stop(state)
-    wal_end = held.ended
+    wal_end = appointment.ended
     operation = state.running_operation()
-    marks = operation.marks if operation is not None and operation.epoch == held.epoch else ()
-    seen = now.reports.get(held.node)
+    marks = operation.marks if operation is not None and operation.epoch == appointment.epoch else ()
+    seen = situation.reports.get(appointment.node)
     was_stopping = any(mark.phase is Phase.STOPPING for mark in marks)
     if seen and state.lease is not LeaseStatus.RELEASED and (was_stopping or seen.report.outlives_kill):
         # A process has outlived the kill, so the node could not release its lease.
         stop = replace(stop, killed=seen.report.killed)
         wal_end = seen.report.killed_after
-    synchronous = state.synchronous and possible_loss(state, held, winner, votes) in {Loss.NONE, Loss.UNACKNOWLEDGED}
+    synchronous = state.synchronous and possible_loss(state, appointment, winner, votes) in {
+        Loss.NONE,
+        Loss.UNACKNOWLEDGED,
+    }
     return ElectionFacts(stop, wal_end, synchronous, known_gap_bytes(state, winner, votes))
 
 

@@ -13,25 +13,31 @@ from appliance.ha.model.situation import Plan, Situation, fresh
 _ATTEMPTS = 3
 
 
-def leave_unfit_primary(now: Situation) -> Plan | None:
+def leave_unfit_primary(situation: Situation) -> Plan | None:
     """Start an ordinary switchover to a fitter standby. Each one removes a fault, so the role cannot go in circles."""
-    state, held, seen = now.state, now.state.appointment, fresh(now, now.state.primary or "")
-    if held is None or seen is None or (health := seen.report.health) is None or state.pause is not None:
+    state, appointment, seen = (
+        situation.state,
+        situation.state.appointment,
+        fresh(situation, situation.state.primary or ""),
+    )
+    if appointment is None or seen is None or (health := seen.report.health) is None or state.pause is not None:
         return None
     if not (health.holds_gate or health.wants_switchover):
         return None
-    series = f"unfit-{held.node}-"
+    series = f"unfit-{appointment.node}-"
     attempts = [operation for operation in state.operations if operation.id.startswith(series)]
-    mine = [operation.phase for operation in attempts if operation.epoch == held.epoch]
+    mine = [operation.phase for operation in attempts if operation.epoch == appointment.epoch]
     if Phase.CANCELLED in mine or [each.phase for each in attempts[-_ATTEMPTS:]] == [Phase.FAILED] * _ATTEMPTS:
         return None
-    for target in fitter(state, now.reports, now.policy, fault_subjects(health)):
-        found = now.reports[target].report.health
+    for target in fitter(state, situation.reports, situation.policy, fault_subjects(health)):
+        found = situation.reports[target].report.health
         # Behind the gate, this completes a failover, which does not wait for logical slots either.
-        checks = requested_checks(request := Switchover(target, allow_slot_loss=health.holds_gate), now)
+        checks = requested_checks(request := Switchover(target, allow_slot_loss=health.holds_gate), situation)
         if found is not None and (found.checked or health.holds_gate) and refusal(checks) is None:
-            name = f"{series}{held.epoch}-{len(mine) + 1}"
-            why = f"{held.node} is unfit ({health.faults[0].code})"
-            start = StartOperation(name, OperationKind.SWITCHOVER, "appliance", why, target, held.epoch, now.wall_time)
+            name = f"{series}{appointment.epoch}-{len(mine) + 1}"
+            why = f"{appointment.node} is unfit ({health.faults[0].code})"
+            start = StartOperation(
+                name, OperationKind.SWITCHOVER, "appliance", why, target, appointment.epoch, situation.wall_time
+            )
             return Plan(why, (with_request(start, name, request),))
     return None

@@ -38,14 +38,14 @@ def promises_suffice(state: ClusterState, by: frozenset[str]) -> bool:
     return members <= by
 
 
-def has_expired(now: Situation, no_grant_s: float) -> bool:
+def has_expired(situation: Situation, no_grant_s: float) -> bool:
     """Return whether the primary has stopped answering, given that it has had no grant for `no_grant_s`."""
-    if no_grant_s <= now.policy.failure_timeout_s:
+    if no_grant_s <= situation.policy.failure_timeout_s:
         return False
-    if now.leader.config_s > now.policy.depose_after_s:
+    if situation.leader.config_s > situation.policy.depose_after_s:
         return True
-    earlier_s = (_length_s(config) for config in now.state.configs)
-    return now.leader.config_s > max([now.policy.failure_timeout_s, *earlier_s])
+    earlier_s = (_length_s(config) for config in situation.state.configs)
+    return situation.leader.config_s > max([situation.policy.failure_timeout_s, *earlier_s])
 
 
 def _length_s(config: Config) -> float:

@@ -50,19 +50,19 @@ class Plan:
 Rule = Callable[[Situation], Plan | None]
 
 
-def fresh(now: Situation, node: str) -> ReportSeen | None:
-    seen = now.reports.get(node)
+def fresh(situation: Situation, node: str) -> ReportSeen | None:
+    seen = situation.reports.get(node)
     return seen if seen is not None and seen.age_s <= FRESH_S else None
 
 
-def unheard_s(now: Situation, member: str) -> float:
+def unheard_s(situation: Situation, member: str) -> float:
     """Count from this Raft leader's election at the earliest: the member may have reported to the previous one."""
-    seen = now.reports.get(member)
-    return now.leader.leading_s if seen is None else min(seen.age_s, now.leader.leading_s)
+    seen = situation.reports.get(member)
+    return situation.leader.leading_s if seen is None else min(seen.age_s, situation.leader.leading_s)
 
 
-def storage_of(now: Situation, member: str) -> StorageSeen | None:
-    return now.reports[member].report.storage if member in now.reports else None
+def storage_of(situation: Situation, member: str) -> StorageSeen | None:
+    return situation.reports[member].report.storage if member in situation.reports else None
 
 
 def silence_s(leader: LeaderSeen) -> float:
@@ -82,10 +82,15 @@ def in_vain(leader: LeaderSeen) -> str:
     return f"; no member could be elected for {leader.vain_s:.0f} s (last reason: {leader.vain_because})"
 
 
-def reported_position(now: Situation) -> Position | None:
+def reported_position(situation: Situation) -> Position | None:
     """Return the last position that the elected primary reported as a primary. Reports in other roles are ignored."""
-    held = now.state.appointment
-    seen = now.reports.get(held.node) if held is not None else None
-    if held is None or seen is None or seen.report.in_recovery is not False or seen.report.timeline != held.timeline:
+    appointment = situation.state.appointment
+    seen = situation.reports.get(appointment.node) if appointment is not None else None
+    if (
+        appointment is None
+        or seen is None
+        or seen.report.in_recovery is not False
+        or seen.report.timeline != appointment.timeline
+    ):
         return None
     return Position(seen.report.timeline, seen.report.lsn)

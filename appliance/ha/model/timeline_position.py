@@ -20,14 +20,18 @@ class Standing(StrEnum):
 
 def standing(state: ClusterState, timeline: int, lsn: int) -> Standing:
     """Determine whether WAL that ends at `lsn` on `timeline` is a prefix of the elected primary's WAL."""
-    held = state.appointment
-    if held is None or not held.opened:
+    appointment = state.appointment
+    if appointment is None or not appointment.opened:
         return Standing.UNKNOWN
-    if timeline == held.timeline:
+    if timeline == appointment.timeline:
         return Standing.SAME
-    if state.standby is not None and timeline > held.timeline and all(t.number != timeline for t in state.timelines):
+    if (
+        state.standby is not None
+        and timeline > appointment.timeline
+        and all(t.number != timeline for t in state.timelines)
+    ):
         return Standing.UNKNOWN  # PostgreSQL follows a new timeline of the source before the log has it (R24)
-    steps = descent(state.timelines, held.timeline, timeline)
+    steps = descent(state.timelines, appointment.timeline, timeline)
     if not steps:
         return Standing.DIVERGED
     # If a primary died before it recorded its switch point, that point stays unknown, and only a rewind can find it.

@@ -101,6 +101,6 @@ def _follow(track: _Track, state: ClusterState, report: Report, end_lsn: int) ->
     return replace(track, least_lag_bytes=lag_bytes), None if least is None else 0.0
 
 
-def standstill_s(now: Situation, waited_s: float, names: Iterable[str]) -> float:
+def standstill_s(situation: Situation, waited_s: float, names: Iterable[str]) -> float:
     """Return the part of a wait that has passed since the last progress of any of these members or links."""
-    return min([waited_s, *(now.leader.idle_s.get(name, math.inf) for name in names)])
+    return min([waited_s, *(situation.leader.idle_s.get(name, math.inf) for name in names)])

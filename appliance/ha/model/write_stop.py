@@ -114,10 +114,10 @@ def stop_limit(state: ClusterState) -> StopLimit | None:
 
 
 def _stopping(state: ClusterState) -> Operation | None:
-    held = state.appointment
-    if held is None:
+    appointment = state.appointment
+    if appointment is None:
         return None
-    restart = state.turn(held.node, OperationKind.RESTART)
+    restart = state.turn(appointment.node, OperationKind.RESTART)
     operation = state.running_operation() or (restart[0] if restart is not None else None)
-    stops = operation is not None and operation.phase is Phase.STOPPING and operation.epoch == held.epoch
+    stops = operation is not None and operation.phase is Phase.STOPPING and operation.epoch == appointment.epoch
     return operation if stops else None

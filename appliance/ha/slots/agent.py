@@ -20,30 +20,32 @@ _UNWRITTEN_BYTES = 1 << 20
 _BLOCKED_FETCH_S = 5.0
 
 
-def preparation(state: ClusterState, seen: Observation) -> PrepareSlots | None:
+def preparation(state: ClusterState, observation: Observation) -> PrepareSlots | None:
     """Return what the elected primary must do behind its closed connection gate before consumers may connect."""
-    held, instance, logical = may_resume(state, seen), seen.instance, seen.logical
+    appointment, instance, logical = may_resume(state, observation), observation.instance, observation.logical
     kept = logical.present & state.logical_slots.kept.keys()
-    if held is None or instance is None or logical.prepared or not kept:
+    if appointment is None or instance is None or logical.prepared or not kept:
         return None
-    if held.opened if instance.in_recovery else instance.admits:
+    if appointment.opened if instance.in_recovery else instance.admits:
         return None
     flags = sorted(name for name in kept & logical.unflagged if logical.holds_back and not is_table_sync(name))
-    ahead = _may_be_ahead(state, held, holds_back=logical.holds_back)
-    skips = ahead and instance.lsn < held.start.lsn + _UNWRITTEN_BYTES
+    ahead = _may_be_ahead(state, appointment, holds_back=logical.holds_back)
+    skips = ahead and instance.lsn < appointment.start.lsn + _UNWRITTEN_BYTES
     return PrepareSlots(tuple(flags), skips) if flags or skips else None
 
 
-def _may_be_ahead(state: ClusterState, held: Appointment, *, holds_back: bool) -> bool:
+def _may_be_ahead(state: ClusterState, appointment: Appointment, *, holds_back: bool) -> bool:
     """Return whether a consumer may have received WAL that the elected primary lacks.
 
     Earlier failovers at about the same position count too: their winners were lost before they skipped any WAL.
     """
-    if held.ends_standby and state.site is not None:
+    if appointment.ends_standby and state.site is not None:
         return state.site.term.cause is not Cause.SWITCHOVER
-    recent = takewhile(lambda e: e.start and e.start.lsn + _UNWRITTEN_BYTES > held.start.lsn, state.history[-2::-1])
+    recent = takewhile(
+        lambda e: e.start and e.start.lsn + _UNWRITTEN_BYTES > appointment.start.lsn, state.history[-2::-1]
+    )
     earlier = (entry for entry in recent if entry.change is not Change.SWITCHOVER)
-    last = () if held.has_all_wal else state.history[-1:]
+    last = () if appointment.has_all_wal else state.history[-1:]
     return any(_left_wal_behind(state, entry, holds_back=holds_back) for entry in (*last, *earlier))
 
 
@@ -57,27 +59,27 @@ def _left_wal_behind(state: ClusterState, entry: HistoryEntry, *, holds_back: bo
     return not holds_back or bool(silent)
 
 
-def prepare_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
-    action = preparation(state, seen)
-    if action is None or seen.instance is None or seen.instance.in_recovery:
+def prepare_slots(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
+    action = preparation(state, observation)
+    if action is None or observation.instance is None or observation.instance.in_recovery:
         return None
     return Decision("preparing the logical slots before clients connect", (action,))
 
 
-def place_slots(state: ClusterState, seen: Observation, policy: Policy) -> Decision | None:
+def place_slots(state: ClusterState, observation: Observation, policy: Policy) -> Decision | None:
     """Give a stopped standby the slots that it lacks. No election waits for this, and blocked commits only briefly."""
-    logical = seen.logical
+    logical = observation.logical
     if (
         logical.fetch is None
         or state.election is not None
-        or (state.primary in {None, seen.me.name} and not follows(state))
+        or (state.primary in {None, observation.me.name} and not follows(state))
     ):
         return None
     if logical.fetch is Fetch.DUE:
         return Decision("fetching the files of logical slots", (FetchSlots(),))
     if logical.fetch is Fetch.FETCHED:
         return Decision("placing the files of logical slots", (PlaceSlots(),))
-    needed = state.sync_now.wanted.blocked or state.may_wait_for(seen.me.name)
+    needed = state.sync_now.wanted.blocked or state.may_wait_for(observation.me.name)
     if needed and logical.fetch_s > _BLOCKED_FETCH_S:
         return None
     return Decision(f"fetching the files of logical slots ({logical.fetch_s:.0f} s)")

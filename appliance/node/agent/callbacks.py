@@ -35,16 +35,16 @@ class Stand:
     """the operator's reasons for a reload: the configuration version, and the last reload operation for this node"""
 
 
-def stand(shown: NodeSnapshot, before: Stand | None) -> Stand | None:
+def stand(snapshot: NodeSnapshot, before: Stand | None) -> Stand | None:
     """Return the current state, or None if PostgreSQL is starting or does not respond."""
-    postmaster, instance = shown.seen.postmaster, shown.seen.instance
+    postmaster, instance = snapshot.observation.postmaster, snapshot.observation.instance
     if postmaster is None:
         return Stand(running=False, role="" if before is None else before.role)
     if instance is None:
         return None
-    standby = "standby_leader" if shown.state.standby_leader == shown.node else "replica"
+    standby = "standby_leader" if snapshot.state.standby_leader == snapshot.node else "replica"
     role = standby if instance.in_recovery else "primary"
-    asked = shown.state.config.version, _reload_of(shown.state, shown.node)
+    asked = snapshot.state.config.version, _reload_of(snapshot.state, snapshot.node)
     return Stand(True, role, postmaster.started, instance.conf_load_time, asked)
 
 
@@ -99,10 +99,10 @@ class Callbacks:
         if programs:
             Thread(target=self._work, name="callbacks", daemon=True).start()
 
-    def see(self, shown: NodeSnapshot) -> None:
-        if not self._programs or not shown.state.initialised:
+    def see(self, snapshot: NodeSnapshot) -> None:
+        if not self._programs or not snapshot.state.initialised:
             return
-        now = stand(shown, self._stand)
+        now = stand(snapshot, self._stand)
         if now is None:
             return
         action, self._stand = due(self._stand, now), kept(self._stand, now)

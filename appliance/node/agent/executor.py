@@ -142,7 +142,13 @@ class Executor:
         self._index = 0
 
     def run(
-        self, decision: Decision, state: ClusterState, seen: Observation, policy: Policy, lease: Lease, index: int
+        self,
+        decision: Decision,
+        state: ClusterState,
+        observation: Observation,
+        policy: Policy,
+        lease: Lease,
+        index: int,
     ) -> bool:
         """Run the actions. Return whether any was new in this iteration, so that PostgreSQL will soon change.
 
@@ -156,14 +162,14 @@ class Executor:
             name = type(action).__name__
             try:
                 self._note_way(action, decision.because)
-                done = self._perform(action, state, seen, policy)
+                done = self._perform(action, state, observation, policy)
             except (PostgresError, GuardError, OSError, ValueError) as error:
                 self._log_failure(f"{name}: {error}", decision.rule)
                 self._note_refused_start(action, error)
                 break
             if done and not isinstance(action, Propose):
                 self._failure = ""
-                self.remedies.record(action, decision.rule, state, seen, boottime_s())
+                self.remedies.record(action, decision.rule, state, observation, boottime_s())
                 self._done.add((name, decision.rule))
                 if (name, decision.rule) not in before:
                     self._events.emit("action.done", action=name, rule=decision.rule, because=decision.because)
@@ -194,13 +200,13 @@ class Executor:
             self._failure = failure
             self._events.emit("action.failed", "warning", error=failure, rule=rule)
 
-    def _perform(self, action: Action, state: ClusterState, seen: Observation, policy: Policy) -> bool:  # noqa: C901
+    def _perform(self, action: Action, state: ClusterState, observation: Observation, policy: Policy) -> bool:  # noqa: C901
         """Start one action. Return False if there was nothing to do but wait."""
         match action:
             case Propose(command):
                 return self._propose(command, state)
             case StopPostgres(mode):
-                running = None if seen.postmaster is None else seen.postmaster.started
+                running = None if observation.postmaster is None else observation.postmaster.started
                 if mode is StopMode.FAST and (self._before_stop.run(running) is None or not self._drain(action, state)):
                     return False
                 self._stop(mode)
@@ -227,10 +233,12 @@ class Executor:
                 self._pending_actions.not_promoted = (epoch, boottime_s(), refused) if refused else None
                 if refused:
                     return False
-                self._promote(epoch, timeline, seen, policy)
+                self._promote(epoch, timeline, observation, policy)
             case Checkpoint():
-                hands_over = action.repeat and state.primary == seen.me.name and state.running_operation() is not None
-                has_space = (wal_floors(seen.storage) or 0.0) > YIELD_FLOORS
+                hands_over = (
+                    action.repeat and state.primary == observation.me.name and state.running_operation() is not None
+                )
+                has_space = (wal_floors(observation.storage) or 0.0) > YIELD_FLOORS
                 if self._local.monitor.checkpoint(math.inf, switch_wal=hands_over and has_space):
                     self._pending_actions.checkpoint_began(action, boottime_s())
             case Pledge(election):
@@ -238,7 +246,7 @@ class Executor:
             case NoteFenced(epoch):
                 self._notes.end_epoch(epoch)
             case NoteNeedsClone(needed):
-                self._notes.write(damaged_copy.marked(self._notes.value, state, seen, needed=needed))
+                self._notes.write(damaged_copy.marked(self._notes.value, state, observation, needed=needed))
             case NoteFetching(needed):
                 desired = self._local.desired
                 desired.conditions = replace(desired.conditions, fetches_wal=needed)
@@ -251,12 +259,17 @@ class Executor:
             case Clone(source, in_place):
                 self._local.jobs.clone_source = source
                 # Use the age of the files only: a restart of this process must not reset it.
-                kept = keeps_present(state, seen, self._local.builder.replaced_kept_s() or 0.0)
-                loss = automatic_loss(state, seen)
+                kept = keeps_present(state, observation, self._local.builder.replaced_kept_s() or 0.0)
+                loss = automatic_loss(state, observation)
                 return self._with_credentials(
                     source,
                     lambda: self._local.builder.clone(
-                        state, source, keep_present=kept, loss=loss, usable=seen.notes.clone_optional, in_place=in_place
+                        state,
+                        source,
+                        keep_present=kept,
+                        loss=loss,
+                        usable=observation.notes.clone_optional,
+                        in_place=in_place,
                     ),
                     refresh=True,
                 )
@@ -265,11 +278,11 @@ class Executor:
             case AnswerJob(refusal):
                 self._local.jobs.answer(refusal)
             case FinishJob():
-                self._finish_job(seen)
+                self._finish_job(observation)
             case DiscardReplaced():
                 self._local.builder.discard_replaced()
             case ForgetIncarnation():
-                self._keep_ownership(state, seen)
+                self._keep_ownership(state, observation)
                 forget_incarnation(self._local.data_dir)
             case RenewIncarnation():
                 write_incarnation(self._local.data_dir, new_incarnation(state.recovery.number))
@@ -308,8 +321,8 @@ class Executor:
                 self._local.files.load_sync_aside(state, policy)
             case ApplySettings():
                 self._obey_sync(state)
-                in_recovery = seen.instance is None or seen.instance.in_recovery
-                there = upstream.source(state, seen) if in_recovery else ""
+                in_recovery = observation.instance is None or observation.instance.in_recovery
+                there = upstream.source(state, observation) if in_recovery else ""
                 self._apply_settings(there, state, policy)
             case FeatureAction():
                 shared = (self._local, self._guard, self._pending_actions, self._events, self._keep_lease, self._reread)
@@ -372,9 +385,9 @@ class Executor:
         if epoch > self._notes.value.epoch:
             self._notes.write(replace(self._notes.value, epoch=epoch))
 
-    def _keep_ownership(self, state: ClusterState, seen: Observation) -> None:
+    def _keep_ownership(self, state: ClusterState, observation: Observation) -> None:
         """Without its ID, only an epoch in the local state shows that the directory is this node's (R12)."""
-        identified = seen.directory.incarnation or seen.directory.laid_aside
+        identified = observation.directory.incarnation or observation.directory.laid_aside
         if identified and not self._notes.value.epoch and state.appointment is not None:
             self._obey(state.appointment.epoch)
 
@@ -410,15 +423,17 @@ class Executor:
             raise ValueError(f"this node holds the lease of epoch {self._lease.epoch}, not {epoch}")
         return self._lease.deadline(policy)
 
-    def _promote(self, epoch: int, timeline: int, seen: Observation, policy: Policy) -> None:
+    def _promote(self, epoch: int, timeline: int, observation: Observation, policy: Policy) -> None:
         self._obey(epoch)
-        if seen.instance is not None:
-            if not seen.instance.admits:
+        if observation.instance is not None:
+            if not observation.instance.admits:
                 self._local.server.end_clients()  # R5a
-            self._local.server.promote(seen.instance.timeline, timeline, self._deadline(epoch, policy))
+            self._local.server.promote(observation.instance.timeline, timeline, self._deadline(epoch, policy))
         else:
-            assert seen.wal_end is not None
-            self._local.server.promote_without_sql(seen.wal_end.timeline, timeline, self._deadline(epoch, policy))
+            assert observation.wal_end is not None
+            self._local.server.promote_without_sql(
+                observation.wal_end.timeline, timeline, self._deadline(epoch, policy)
+            )
         self._pending_actions.promote_s = boottime_s()
 
     def _follow(self, action: Follow, state: ClusterState, policy: Policy) -> None:
@@ -457,9 +472,9 @@ class Executor:
         for kind, future in tuple(self._proposed.items()):
             if future.done():
                 del self._proposed[kind]
-                self._settle(kind, future.result(), state)
+                self._record_outcome(kind, future.result(), state)
 
-    def _settle(self, kind: type, outcome: Outcome, state: ClusterState) -> None:
+    def _record_outcome(self, kind: type, outcome: Outcome, state: ClusterState) -> None:
         self._refused.pop(kind, None)
         match outcome:
             case Applied(index):
@@ -500,16 +515,16 @@ class Executor:
         begin()
         return True
 
-    def _finish_job(self, seen: Observation) -> None:
+    def _finish_job(self, observation: Observation) -> None:
         """Persist a job's result before forgetting the job. A node process killed here finds the same result again."""
-        job = seen.job
+        job = observation.job
         if job is None:
             return
         notes = self._notes.value
         if not job.failed and job.kind not in {"discard", "repair"}:
             self._notes.write(replace(damaged_copy.unmarked(notes), rewinds_failed=0))
         elif job.kind == "clone":
-            has_data = seen.directory.kind is DirectoryKind.CLUSTER
+            has_data = observation.directory.kind is DirectoryKind.CLUSTER
             self._notes.write(
                 damaged_copy.after_failure(
                     notes, self._local.jobs.clone_source, job.error, cause=job.cause, has_data=has_data

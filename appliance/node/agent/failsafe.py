@@ -64,17 +64,17 @@ class Failsafe:
         """the members that did not promise in the last round, with their reasons"""
 
     def ask(self, question: AskPromise) -> Future[Promise]:
-        """Queue a peer's request for a promise, which `settle` answers. Callable from any thread."""
+        """Queue a peer's request for a promise, which `answer_requests` handles. Callable from any thread."""
         answer: Future[Promise] = Future()
         self._questions.append((question, answer))
         self._wake()
         return answer
 
-    def settle(self, state: ClusterState, seen: Observation, policy: Policy) -> None:
+    def answer_requests(self, state: ClusterState, observation: Observation, policy: Policy) -> None:
         """Answer each queued request with a promise or the reason for refusing it."""
         while self._questions:
             question, answer = self._questions.popleft()
-            refused = promise_refused(state, seen, policy, question.node, question.epoch)
+            refused = promise_refused(state, observation, policy, question.node, question.epoch)
             if refused is None:
                 refused = self._note(question.epoch, promise_s(policy))
             answer.set_result(Promise(refused))
@@ -94,14 +94,14 @@ class Failsafe:
 
     def left_s(self, state: ClusterState) -> float:
         """Return the seconds for which this node must not vote. Zero once a later epoch's primary has been elected."""
-        held, epoch = state.appointment, self._notes.value.promised_epoch
-        if epoch == 0 or (held is not None and held.epoch > epoch):
+        appointment, epoch = state.appointment, self._notes.value.promised_epoch
+        if epoch == 0 or (appointment is not None and appointment.epoch > epoch):
             return 0.0
         return max(0.0, self._until_s - boottime_s())
 
-    def tell(self, state: ClusterState, seen: Observation, policy: Policy) -> None:
+    def request_promises(self, state: ClusterState, observation: Observation, policy: Policy) -> None:
         """Start a round if the Raft leader has been unreachable for a while and no round is in progress."""
-        members = to_ask(state, seen, policy)
+        members = to_ask(state, observation, policy)
         if members is None or self._round is not None or boottime_s() < self._again_s:
             return
         assert state.appointment is not None
@@ -112,7 +112,7 @@ class Failsafe:
         for answer in answers.values():
             answer.add_done_callback(lambda _: self._wake())
 
-    def hear(self) -> Vouched | None:
+    def take_confirmation(self) -> Vouched | None:
         """Return the confirmation once every member has answered and promised, otherwise None."""
         asked = self._round
         if asked is None or not all(answer.done() for answer in asked.answers.values()):

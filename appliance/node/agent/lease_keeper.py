@@ -64,12 +64,12 @@ class LeaseKeeper:
 
     def adopt(self) -> None:
         """Take over an earlier node process's lease from the guard's deadline."""
-        self.look_at_guard()
+        self.poll_guard()
         if self.guard_status is not None:
             self.lease = adopted(self.guard_status)
             self._note_fence(self.guard_status.fenced_epoch)
 
-    def hear_guard(self) -> None:
+    def receive_guard_events(self) -> None:
         for event in self._guard.events():
             match event:
                 case Exited():
@@ -79,11 +79,11 @@ class LeaseKeeper:
                     )
                 case Fenced():
                     self._events.emit("primary.fenced", "error", epoch=event.epoch, how=event.how, took_s=event.took_s)
-        self.look_at_guard()
+        self.poll_guard()
         if self.guard_status is not None:
             self._note_fence(self.guard_status.fenced_epoch)
 
-    def look_at_guard(self) -> None:
+    def poll_guard(self) -> None:
         try:
             self._guard.ensure()
             self.guard_status = self._guard.status()
@@ -103,28 +103,28 @@ class LeaseKeeper:
             self._arm(policy)
 
     def _unopposed_until_s(self, state: ClusterState, policy: Policy) -> float:
-        held = state.appointment
-        if held is None or held.epoch != self.lease.epoch:
+        appointment = state.appointment
+        if appointment is None or appointment.epoch != self.lease.epoch:
             return 0.0  # the listed sets are those of another primary
         if state.sync_now.version < self._notes.value.sync_version:
             return 0.0  # an earlier node process has loaded a set that this log does not show yet
         if read_lease.needs_own_vote(state):
             return math.inf
         promised = self._promised
-        if promised is None or promised.epoch != held.epoch:
+        if promised is None or promised.epoch != appointment.epoch:
             return 0.0
         return promised.asked_s + policy.lease_s if read_lease.promises_suffice(state, promised.by) else 0.0
 
-    def hear_leader(self, policy: Policy) -> Confirmed | None:
+    def receive_renewal(self, policy: Policy) -> Confirmed | None:
         """Return the Raft leader's response, if one has arrived. Apply its renewal before any decision is made."""
-        confirmed = self._reporter.hear()
+        confirmed = self._reporter.take_response()
         if confirmed is not None:
             self._renew(confirmed, policy)
         return confirmed
 
-    def hear_members(self, policy: Policy) -> None:
+    def receive_promises(self, policy: Policy) -> None:
         """Extend a lease that is already held if all synchronous standbys have promised not to vote (R16)."""
-        vouched = self._failsafe.hear()
+        vouched = self._failsafe.take_confirmation()
         if vouched is None or vouched.epoch <= self._notes.value.fenced_epoch or vouched.epoch != self.lease.epoch:
             return
         if vouched.by != self.vouched_by:

@@ -84,16 +84,16 @@ class ControlLoop:
         view = self.replica.view()  # all steps use this version of the cluster state
         policy = self.policies.of(view.state)
         with self.renewer.while_blocked(policy):
-            seen = self._observe(view.state, policy)
-            decision = self._decide(view.state, seen, policy)
+            observation = self._observe(view.state, policy)
+            decision = self._decide(view.state, observation, policy)
             if decision.rule == promote.__name__:
                 # Request the first lease now. The response then arrives while the actions prepare the promotion.
-                self._report(view, seen, policy, decision)
-            self._act(view, seen, policy, decision)
+                self._report(view, observation, policy, decision)
+            self._act(view, observation, policy, decision)
             coordinating = self.coordinator.step(view, policy)  # returns a description, for the status
-            report = self._report(view, seen, policy, decision)
-            self._publish(began_s, view, seen, policy, decision, report, coordinating)
-        return self._pause_s(view.state, seen, policy, decision)
+            report = self._report(view, observation, policy, decision)
+            self._publish(began_s, view, observation, policy, decision, report, coordinating)
+        return self._pause_s(view.state, observation, policy, decision)
 
     def wait(self, limit_s: float) -> None:
         """Wait at most `limit_s` for an event that needs an iteration."""
@@ -111,32 +111,32 @@ class ControlLoop:
     def _observe(self, state: ClusterState, policy: Policy) -> Observation:
         """Bring the lease up to date first, so that no rule decides by an outdated one."""
         self.guard.watchdog = watchdog.asked(self.config, policy)  # sent to the guard with each deadline
-        self.keeper.hear_guard()
-        self.keeper.hear_leader(policy)
-        self.keeper.hear_members(policy)  # the failsafe's promises
+        self.keeper.receive_guard_events()
+        self.keeper.receive_renewal(policy)
+        self.keeper.receive_promises(policy)  # the failsafe's promises
         self.keeper.follow_sync(state, policy)
-        seen = self.observe_host(state, policy)
-        self._log_crash(seen)
-        self.failsafe.settle(state, seen, policy)  # may store a promise in the notes
-        seen = replace(
-            seen,
+        observation = self.observe_host(state, policy)
+        self._log_crash(observation)
+        self.failsafe.answer_requests(state, observation, policy)  # may store a promise in the notes
+        observation = replace(
+            observation,
             promised_left_s=self.failsafe.left_s(state),
             notes=self.notes.value,
             vouched_by=self.keeper.vouched_by,
         )
-        ineffective = self.executor.remedies.ineffective(state, seen, boottime_s())
-        return replace(seen, ineffective=ineffective) if ineffective else seen
+        ineffective = self.executor.remedies.ineffective(state, observation, boottime_s())
+        return replace(observation, ineffective=ineffective) if ineffective else observation
 
-    def _log_crash(self, seen: Observation) -> None:
+    def _log_crash(self, observation: Observation) -> None:
         """Log a crash of PostgreSQL once: its age is 0 only in the observation that finds it."""
-        failed = seen.failed_start
+        failed = observation.failed_start
         if failed is not None and failed.crashed and failed.seconds == 0:
             self.events.emit("postgres.crashed", "error", error=failed.error or "see `appliance logs --postgres`")
 
     def observe_host(self, state: ClusterState, policy: Policy) -> Observation:
         """Observe PostgreSQL and its data directory. A shutdown also calls this, after the last iteration."""
         status = self.replica.status()
-        seen = self.observer.look(
+        observation = self.observer.poll(
             state,
             policy,
             guard=self.keeper.guard_status,
@@ -146,57 +146,62 @@ class ControlLoop:
             reports=of_generation(state, self.reporter.reports(boottime_s())),
             log_incarnation=status.incarnation,
         )
-        has_quorum = seen.contact_s is not None and seen.contact_s <= policy.failure_timeout_s
-        return replace(seen, removed=True) if not has_quorum and is_removed(status) else seen
+        has_quorum = observation.contact_s is not None and observation.contact_s <= policy.failure_timeout_s
+        return replace(observation, removed=True) if not has_quorum and is_removed(status) else observation
 
-    def _decide(self, state: ClusterState, seen: Observation, policy: Policy) -> Decision:
-        decision = self.shutdown.rule(state, seen, policy) or decide(state, seen, policy)
+    def _decide(self, state: ClusterState, observation: Observation, policy: Policy) -> Decision:
+        decision = self.shutdown.rule(state, observation, policy) or decide(state, observation, policy)
         self.decisions.record(decision)
         return decision
 
-    def _act(self, view: View[ClusterState], seen: Observation, policy: Policy, decision: Decision) -> None:
+    def _act(self, view: View[ClusterState], observation: Observation, policy: Policy, decision: Decision) -> None:
         """Start the decision's actions. Nothing is retried here: the next iteration decides again."""
         with contained(f"an action of {decision.rule}", self.defects.record):
-            has_acted = self.executor.run(decision, view.state, seen, policy, self.keeper.lease, view.index)
+            has_acted = self.executor.run(decision, view.state, observation, policy, self.keeper.lease, view.index)
             if has_acted and decision.rule not in IDLE_RULE_NAMES:
                 self.pace.note_action(boottime_s())
         # The files that reserve disk space are created only beside a PostgreSQL that this node manages.
-        awaits_adoption = seen.adoption is not None and not view.state.initialised
-        runs_without_guard = bool(seen.directory.stray_pid)
+        awaits_adoption = observation.adoption is not None and not view.state.initialised
+        runs_without_guard = bool(observation.directory.stray_pid)
         if not awaits_adoption and not runs_without_guard:
-            self.local.reserves.renew(seen.storage, self.local.desired.conditions.failed_start)
-        self.failsafe.tell(view.state, seen, policy)  # a primary whose renewal is late asks its standbys for promises
+            self.local.reserves.renew(observation.storage, self.local.desired.conditions.failed_start)
+        self.failsafe.request_promises(
+            view.state, observation, policy
+        )  # a primary whose renewal is late asks its standbys for promises
 
-    def _report(self, view: View[ClusterState], seen: Observation, policy: Policy, decision: Decision) -> Report:
+    def _report(self, view: View[ClusterState], observation: Observation, policy: Policy, decision: Decision) -> Report:
         """Build the report. The reporter sends it if it is due or urgent, and does not wait for the response."""
-        report = self.reports.build(view, seen, policy, decision, self.observer.answer)
-        self.reporter.tell(report, policy.renew_interval_s)
+        report = self.reports.build(view, observation, policy, decision, self.observer.answer)
+        self.reporter.send(report, policy.renew_interval_s)
         return report
 
     def _publish(
         self,
         began_s: float,
         view: View[ClusterState],
-        seen: Observation,
+        observation: Observation,
         policy: Policy,
         decision: Decision,
         report: Report,
         coordinating: str,
     ) -> None:
         """Freeze the iteration into a snapshot, which the API, the routing of clients and the features read."""
-        done = Round(boottime_s(), wall_s(), view, policy, seen, self.observer.answer, report, decision, coordinating)
+        done = Round(
+            boottime_s(), wall_s(), view, policy, observation, self.observer.answer, report, decision, coordinating
+        )
         self.publish(self.snapshots.build(began_s, done))
 
-    def _pause_s(self, state: ClusterState, seen: Observation, policy: Policy, decision: Decision) -> float:
+    def _pause_s(self, state: ClusterState, observation: Observation, policy: Policy, decision: Decision) -> float:
         """Return the time until the next poll, the next report or, on the Raft leader, the primary's timeout."""
         poll_s = self.pace.poll_s(
             state,
-            seen,
+            observation,
             policy,
             decision,
             now_s=boottime_s(),
             guard_responds=self.keeper.guard_status is not None,
-            has_pledged=self.notes.value.pledge > seen.notes.pledge,  # an action has stored it since the observation
+            has_pledged=self.notes.value.pledge
+            > observation.notes.pledge,  # an action has stored it since the observation
         )
         report_s = max(0.0, self.reporter.due_s() - boottime_s())
         return min(poll_s, report_s, self.coordinator.silence_left_s)

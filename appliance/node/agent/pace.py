@@ -38,7 +38,7 @@ class Pace:
     def poll_s(
         self,
         state: ClusterState,
-        seen: Observation,
+        observation: Observation,
         policy: Policy,
         decision: Decision,
         *,
@@ -48,45 +48,49 @@ class Pace:
     ) -> float:
         """Return the seconds until the next poll, and set `is_busy`. `has_pledged` refers to this iteration."""
         # Poll an unresponsive guard frequently: only repeated requests show that it is frozen.
-        self.is_busy = not guard_responds or _in_progress(state, seen, decision)
-        if state.election is not None and (has_pledged or _has_just_detached(seen)):
+        self.is_busy = not guard_responds or _in_progress(state, observation, decision)
+        if state.election is not None and (has_pledged or _has_just_detached(observation)):
             return 0.0  # the next step toward a vote waits for nothing but another observation (R6)
         if self.is_busy:
-            return _busy_poll_s(seen, now_s - self._acted_s)
+            return _busy_poll_s(observation, now_s - self._acted_s)
         return min(policy.loop_wait_s, policy.renew_interval_s)
 
 
-def _has_just_detached(seen: Observation) -> bool:
-    instance = seen.instance
+def _has_just_detached(observation: Observation) -> bool:
+    instance = observation.instance
     return instance is not None and instance.moving and not (instance.upstream or instance.receiver_running)
 
 
-def _busy_poll_s(seen: Observation, since_action_s: float) -> float:
+def _busy_poll_s(observation: Observation, since_action_s: float) -> float:
     """Poll fast only for a step that clients wait for. Otherwise the polls would take CPU time from such a step."""
-    if seen.promoting_s is not None:
+    if observation.promoting_s is not None:
         return PROMOTION_LOOK_S
-    if seen.job is not None and seen.job.running and seen.postmaster is None:
+    if observation.job is not None and observation.job.running and observation.postmaster is None:
         return JOB_LOOK_S
-    if seen.instance is None and seen.activity is not None and seen.activity.seconds > _LONG_WORK_S:
+    if (
+        observation.instance is None
+        and observation.activity is not None
+        and observation.activity.seconds > _LONG_WORK_S
+    ):
         return JOB_LOOK_S
-    serves = seen.instance is None or seen.instance.admits
-    if seen.stopping_s is not None or (changes_role(seen) and serves):
+    serves = observation.instance is None or observation.instance.admits
+    if observation.stopping_s is not None or (changes_role(observation) and serves):
         return BUSY_LOOK_S
     return SOON_LOOK_S if since_action_s < SOON_S else BUSY_LOOK_S
 
 
-def _in_progress(state: ClusterState, seen: Observation, decision: Decision) -> bool:
+def _in_progress(state: ClusterState, observation: Observation, decision: Decision) -> bool:
     """Return whether something is in progress whose completion only polling can detect."""
-    if decision.rule == change_generation.__name__ and seen.postmaster is None and not decision.actions:
+    if decision.rule == change_generation.__name__ and observation.postmaster is None and not decision.actions:
         # The end of a step or the log wakes the loop, and a kept member may wait for days.
-        return state.primary == seen.me.name or (state.upgrade is not None and state.upgrade.gated)
-    peer = heard_card(state, seen.linked) if state.standby_leader == seen.me.name else None
+        return state.primary == observation.me.name or (state.upgrade is not None and state.upgrade.gated)
+    peer = heard_card(state, observation.linked) if state.standby_leader == observation.me.name else None
     return (
         decision.rule not in IDLE_RULE_NAMES
-        or (peer is not None and peer.stopped_at is not None and is_up(state, seen.linked))
+        or (peer is not None and peer.stopped_at is not None and is_up(state, observation.linked))
         or state.election is not None
         or (state.standby is not None and state.standby.stage is not StandbyStage.FOLLOWING)
         or (state.upgrade is not None and state.upgrade.gated)
         or state.running_operation() is not None
-        or (seen.postmaster is not None and seen.instance is None)
+        or (observation.postmaster is not None and observation.instance is None)
     )

@@ -41,24 +41,26 @@ class PasswordSync:
     def rotated_at(self) -> str:
         return "" if self._local.passwords.credentials is None else self._local.passwords.credentials.rotated_at
 
-    def see(self, shown: NodeSnapshot) -> None:
+    def see(self, snapshot: NodeSnapshot) -> None:
         if self._asked is not None and self._asked.done():
             asked, self._asked = self._asked, None
             try:
                 self._local.passwords.take_newer(Credentials.from_json(decode(asked.result()).credentials))
             except (ReplicaError, MessageError, ValueError, OSError) as error:
                 self._events.emit("action.failed", "warning", error=f"could not fetch the new passwords: {error}")
-        if shown.taken_s < self._again_s or follows(shown.state):
+        if snapshot.taken_s < self._again_s or follows(snapshot.state):
             return  # each member of a standby site takes the primary site's, which may be older ones
-        if holder := self._holder(shown):
-            self._again_s = shown.taken_s + ASK_LIMIT_S
+        if holder := self._holder(snapshot):
+            self._again_s = snapshot.taken_s + ASK_LIMIT_S
             self._attempts += 1
-            self._asked = self._replica.request(holder, encode(AskCredentials(shown.node)), ASK_LIMIT_S)
+            self._asked = self._replica.request(holder, encode(AskCredentials(snapshot.node)), ASK_LIMIT_S)
 
-    def _holder(self, shown: NodeSnapshot) -> str:
+    def _holder(self, snapshot: NodeSnapshot) -> str:
         """Return the member to ask, or an empty string."""
-        fresh = (seen.report for seen in shown.reports.values() if seen.age_s <= shown.policy.failure_timeout_s)
-        others = (report for report in fresh if report.node != shown.node and _has_cluster_data(shown.state, report))
+        fresh = (seen.report for seen in snapshot.reports.values() if seen.age_s <= snapshot.policy.failure_timeout_s)
+        others = (
+            report for report in fresh if report.node != snapshot.node and _has_cluster_data(snapshot.state, report)
+        )
         times = {report.node: report.passwords_at for report in others}
         newest = max(times.values(), default="")
         is_behind = self._local.passwords.credentials is not None and newest > self.rotated_at

@@ -58,21 +58,21 @@ class Renewer:
         if report is None:
             return
         policy = self._policy()
-        confirmed = self._keeper.hear_leader(policy)
+        confirmed = self._keeper.receive_renewal(policy)
         if snapshot is not None and report.in_recovery is False:
             if confirmed is not None:
                 self._on_slow_renewal(self._snapshots.with_current_lease(snapshot))
             if boottime_s() - snapshot.taken_s > policy.failure_timeout_s / 2:
                 # As after a missed poll. By the old positions, the Raft leader would take all standbys for stalled.
                 report = replace(report, in_recovery=None)
-        self._reporter.tell(report, policy.renew_interval_s)
+        self._reporter.send(report, policy.renew_interval_s)
 
     def renew_quietly(self) -> bool:
         """Apply a response that changes only the lease and the snapshot. Return False if an iteration must follow."""
         snapshot = self._snapshots.latest
         if snapshot is None:
             return False
-        confirmed = self._keeper.hear_leader(snapshot.policy)
+        confirmed = self._keeper.receive_renewal(snapshot.policy)
         if confirmed is None or confirmed.news:
             return False
         self._on_quiet_renewal(self._snapshots.renew())

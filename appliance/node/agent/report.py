@@ -39,115 +39,121 @@ _EXIT_S = 0.5
 _JOB_STATUS = {"initialise": "initializing new cluster", "clone": "creating replica"}
 
 
-def status(seen: Observation) -> str:
+def status(observation: Observation) -> str:
     """Return PostgreSQL's state in Patroni's terms, or `witness`, which Patroni does not have."""
-    if seen.me.role is NodeRole.WITNESS:
+    if observation.me.role is NodeRole.WITNESS:
         return "witness"
-    if seen.job is not None and seen.job.running and seen.job.kind in _JOB_STATUS:
-        return _JOB_STATUS[seen.job.kind]
-    if seen.stopping_s is not None:
+    if observation.job is not None and observation.job.running and observation.job.kind in _JOB_STATUS:
+        return _JOB_STATUS[observation.job.kind]
+    if observation.stopping_s is not None:
         return "stopping"
-    if seen.postmaster is not None:
-        return "running" if seen.instance is not None else "starting"
-    if seen.directory.stray_pid:
+    if observation.postmaster is not None:
+        return "running" if observation.instance is not None else "starting"
+    if observation.directory.stray_pid:
         return "running"
-    crashed = seen.directory.kind is DirectoryKind.CLUSTER and not seen.directory.shut_down
-    crashed = crashed and not (seen.upgrade is not None and seen.upgrade.converts)
-    return "crashed" if crashed and seen.job is None else "stopped"
+    crashed = observation.directory.kind is DirectoryKind.CLUSTER and not observation.directory.shut_down
+    crashed = crashed and not (observation.upgrade is not None and observation.upgrade.converts)
+    return "crashed" if crashed and observation.job is None else "stopped"
 
 
 def make_report(
     state: ClusterState,
-    seen: Observation,
+    observation: Observation,
     policy: Policy,
     answer: Answer | None,
     doing: str,
     certificate: CertificateSeen | None = None,
 ) -> Report:
     # R13a: data from another cluster or from before a quorum recovery has no position.
-    ours = strange(state, seen) is None and not awaits_recovery(state, seen)
-    upgrading = seen.upgrade.progress if seen.upgrade is not None else ""
-    refused, vote = seen.not_promoted, cast_vote(state, seen)
-    instance, directory = (seen.instance, seen.directory) if ours else (None, replace(seen.directory, timeline=0))
+    ours = strange(state, observation) is None and not awaits_recovery(state, observation)
+    upgrading = observation.upgrade.progress if observation.upgrade is not None else ""
+    refused, vote = observation.not_promoted, cast_vote(state, observation)
+    instance, directory = (
+        (observation.instance, observation.directory) if ours else (None, replace(observation.directory, timeline=0))
+    )
     return Report(
-        node=seen.me.name,
+        node=observation.me.name,
         incarnation=directory.incarnation if ours else "",
-        notes=seen.notes,
-        directory=seen.directory.kind,
-        running=seen.postmaster is not None,
+        notes=observation.notes,
+        directory=observation.directory.kind,
+        running=observation.postmaster is not None,
         in_recovery=instance.in_recovery if instance is not None else None,
         timeline=instance.timeline if instance is not None else directory.timeline,
         lsn=instance.lsn if instance is not None else 0,
         received_lsn=instance.received_lsn if instance is not None else 0,
         replayed_lsn=instance.replayed_lsn if instance is not None else 0,
         streaming=instance.streaming if instance is not None else False,
-        status=status(seen),
-        doing=f"{doing} ({seen.activity})" if seen.activity is not None and seen.activity.seconds >= 2 else doing,
-        activity=seen.activity,
-        stop_estimate=seen.stop_estimate,
-        killed=seen.killed,
-        outlives_kill=bool(seen.killed) and (seen.killed_s or 0.0) > _EXIT_S,
+        status=status(observation),
+        doing=f"{doing} ({observation.activity})"
+        if observation.activity is not None and observation.activity.seconds >= 2
+        else doing,
+        activity=observation.activity,
+        stop_estimate=observation.stop_estimate,
+        killed=observation.killed,
+        outlives_kill=bool(observation.killed) and (observation.killed_s or 0.0) > _EXIT_S,
         killed_after=Position(directory.timeline, directory.checkpoint_lsn)
-        if ours and seen.killed and directory.shut_down
+        if ours and observation.killed and directory.shut_down
         else None,
         vote=vote,
-        renew_epoch=wants_lease(state, seen),
-        checkpointed_operation=seen.checkpointed_operation,
-        progress=progress(seen.job) if seen.job is not None and seen.job.running else upgrading,
+        renew_epoch=wants_lease(state, observation),
+        checkpointed_operation=observation.checkpointed_operation,
+        progress=progress(observation.job) if observation.job is not None and observation.job.running else upgrading,
         postmaster_start=started_at(answer) if answer is not None else "",
         conf_load_time=instance.conf_load_time if instance is not None else "",
         server_version=answer.server_version if answer is not None else 0,
         pending=instance.pending if instance is not None else {},
         config_version=instance.config_version if instance is not None else 0,
-        new_slots=seen.logical.new,
+        new_slots=observation.logical.new,
         version=__version__,
         oldest_lsn=instance.oldest_lsn if instance is not None else 0,
         certificate=certificate,
         senders=instance.senders if instance is not None and not instance.in_recovery else (),
-        wants_rebuild=needs_rebuild(state, seen) is not None,
+        wants_rebuild=needs_rebuild(state, observation) is not None,
         format=FORMAT,
-        watchdog=seen.watchdog,
-        storage=seen.storage,
-        slot_wal=hoards(seen.storage, instance.slot_wal) if instance is not None else {},
+        watchdog=observation.watchdog,
+        storage=observation.storage,
+        slot_wal=hoards(observation.storage, instance.slot_wal) if instance is not None else {},
         refuses_writes=instance.refuses_writes if instance is not None else False,
         refuses=refused.error if refused is not None and refused.seconds < REFUSED_S else "",
-        slots=reported(state, seen, policy) if ours else (),
-        upstream=source(state, seen) if instance is not None and instance.streaming else "",
-        copy_bytes=seen.copy_bytes,
-        commit_wait=seen.commit_wait,
-        session_module=seen.session_module,
-        copying=copying(seen.job),
+        slots=reported(state, observation, policy) if ours else (),
+        upstream=source(state, observation) if instance is not None and instance.streaming else "",
+        copy_bytes=observation.copy_bytes,
+        commit_wait=observation.commit_wait,
+        session_module=observation.session_module,
+        copying=copying(observation.job),
         damaged=directory.kind is DirectoryKind.CLUSTER and bool(directory.problem),
         restoring=instance is not None and instance.restoring,
-        drift=seen.drift,
-        slots_problem=slots_problem(state, seen, policy),
-        silent_s=seen.unseen_s,
-        starting=seen.postmaster is not None and seen.unseen_s > seen.postmaster.age_s,
-        trouble=seen.trouble,
-        file_reload=seen.file_reload,
+        drift=observation.drift,
+        slots_problem=slots_problem(state, observation, policy),
+        silent_s=observation.unseen_s,
+        starting=observation.postmaster is not None and observation.unseen_s > observation.postmaster.age_s,
+        trouble=observation.trouble,
+        file_reload=observation.file_reload,
         holds_clients=instance is not None and instance.admits and instance.holds_clients,
-        gate=why_closed(state, seen) if instance is not None else "",
-        objection=announcement_refused(state, seen.me) or "",
-        replay_pending=vote is not None and replay_pending(seen),
-        not_promotable=not_promotable(seen) or unconfirmed(state, seen, policy) if vote is not None else "",
-        unfit=seen.unfit,
-        health=seen.health,
-        unarchived=seen.unarchived,
-        lag=seen.lag if ours else None,
+        gate=why_closed(state, observation) if instance is not None else "",
+        objection=announcement_refused(state, observation.me) or "",
+        replay_pending=vote is not None and replay_pending(observation),
+        not_promotable=not_promotable(observation) or unconfirmed(state, observation, policy)
+        if vote is not None
+        else "",
+        unfit=observation.unfit,
+        health=observation.health,
+        unarchived=observation.unarchived,
+        lag=observation.lag if ours else None,
         reverted=directory.reverted,
         unstreamed_s=instance.silent_s
         if instance is not None and instance.upstream and not instance.restoring
         else 0.0,
-        durability=seen.durability if seen.postmaster is not None else None,
-        archived=seen.archived if ours else None,
-        alerts=alerts(state, seen),
-        adoption=seen.adoption,
+        durability=observation.durability if observation.postmaster is not None else None,
+        archived=observation.archived if ours else None,
+        alerts=alerts(state, observation),
+        adoption=observation.adoption,
         generation=state.generation.number,
-        upgrade=reported_upgrade(seen),
-        lost=seen.lost,
-        source=seen.source.report,
-        source_lag_bytes=seen.source.lag_bytes,
-        site=site_report(state, seen),
+        upgrade=reported_upgrade(observation),
+        lost=observation.lost,
+        source=observation.source.report,
+        source_lag_bytes=observation.source.lag_bytes,
+        site=site_report(state, observation),
         redo_lsn=instance.redo_lsn if instance is not None and state.site is not None else 0,
     )
 
@@ -195,14 +201,14 @@ class ReportBuilder:
     def build(
         self,
         view: View[ClusterState],
-        seen: Observation,
+        observation: Observation,
         policy: Policy,
         decision: Decision,
         answer: ServerStatus | None,
     ) -> Report:
-        report = make_report(view.state, seen, policy, answer, decision.because, self._certificate())
+        report = make_report(view.state, observation, policy, answer, decision.because, self._certificate())
         # A new process that has not replayed its log yet requests no lease, but still counts as restarting.
-        is_replaying = behind(view.state, seen) is not None
+        is_replaying = behind(view.state, observation) is not None
         report = replace(
             report,
             renew_epoch=None if decision.halted else report.renew_epoch,

@@ -37,8 +37,9 @@ class _Sent:
 class Reporter:
     """Used by the control loop only. All times are CLOCK_BOOTTIME.
 
-    It is in one of two states. While `_sent` is None, `tell` sends the report once `_next_s` has come. Otherwise
-    it waits: `hear` takes the response or the failure, and `tell` abandons the request if the Raft leader has changed.
+    It is in one of two states. While `_sent` is None, `send` sends the report once `_next_s` has come. Otherwise
+    it waits: `take_response` takes the response or the failure, and `send` abandons the request if the Raft leader has
+    changed.
     """
 
     def __init__(
@@ -63,9 +64,9 @@ class Reporter:
         self._last: Report | None = None
         """The report of the newest request, answered or not. It is `_sent.report` while there is one."""
         self._next_s = 0.0
-        """When the next request is due. After `tell`, it is at most one interval or RETRY_S ahead."""
+        """When the next request is due. After `send`, it is at most one interval or RETRY_S ahead."""
         self._operations: set[str] = set()
-        """The operations that were under way at the last `tell`."""
+        """The operations that were under way at the last `send`."""
         self.problem = ""
         """Why the last finished request failed. It is empty if that succeeded, or if none has finished."""
 
@@ -110,7 +111,7 @@ class Reporter:
             self._contact_s, self._awaited = self._awaited.asked_s, None
         return self._contact_s
 
-    def tell(self, report: Report, interval_s: float) -> None:
+    def send(self, report: Report, interval_s: float) -> None:
         """Send the report if it is due or has changed, unless a response is outstanding."""
         now_s, view = boottime_s(), self._replica.view()
         leader = view.leader
@@ -146,7 +147,7 @@ class Reporter:
         self._last, self._next_s = report, now_s + interval_s
         future.add_done_callback(lambda _: self._wake())
 
-    def hear(self) -> Confirmed | None:
+    def take_response(self) -> Confirmed | None:
         """Return the response that has arrived, if any."""
         sent = self._sent
         if sent is None or not sent.future.done():

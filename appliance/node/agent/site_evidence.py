@@ -85,24 +85,30 @@ class Memory:
             known = replace(known, known=position, known_s=max(at_s, known.known_s))
         self._of_term = replace(known, progress=progress or known.progress)
 
-    def observe(self, state: ClusterState, seen: Observation, reports: Mapping[str, ReportSeen], now_s: float) -> None:
+    def observe(
+        self, state: ClusterState, observation: Observation, reports: Mapping[str, ReportSeen], now_s: float
+    ) -> None:
         """A statement counts only in a process that has seen it arrive, and from the last contact before that."""
         assert state.site is not None
-        held, number, primary = state.appointment, state.site.term.number, reports.get(state.primary or "")
+        appointment, number, primary = state.appointment, state.site.term.number, reports.get(state.primary or "")
         with self._lock:
             if self._system not in {"", state.system_identifier}:
                 self._of_term = _OfTerm()
             self._system = state.system_identifier
-            if follows(state) or state.last_primary is None or held is None:
+            if follows(state) or state.last_primary is None or appointment is None:
                 self._primary_s = -math.inf
-            elif may_resume(state, seen) and is_writable(seen) and (held.opened or seen.opened_lsn is not None):
+            elif (
+                may_resume(state, observation)
+                and is_writable(observation)
+                and (appointment.opened or observation.opened_lsn is not None)
+            ):
                 self._primary_s = now_s
-            elif held.opened and primary is not None and _runs_as_primary(primary.report, held.epoch):
+            elif appointment.opened and primary is not None and _runs_as_primary(primary.report, appointment.epoch):
                 self._primary_s = max(self._primary_s, now_s - primary.age_s)
             if number != self._contact[0]:
                 self._statement_s, self._contact = self._contact[1], (number, -math.inf)
-            if seen.contact_s is not None:
-                self._contact = number, now_s - seen.contact_s
+            if observation.contact_s is not None:
+                self._contact = number, now_s - observation.contact_s
 
     def confirms_peer(self, now_s: float) -> None:
         with self._lock:

@@ -57,7 +57,7 @@ class SiteLease:
         address, at_s = self.probed
         return address if now_s - at_s <= _PROBE_VALID_S else ""
 
-    def observe(self, state: ClusterState, seen: Observation, reports: Mapping[str, ReportSeen]) -> Linked:
+    def observe(self, state: ClusterState, observation: Observation, reports: Mapping[str, ReportSeen]) -> Linked:
         link = link_of(state, LinkKind.SITE)
         if (link.id if link is not None else "") != self._link:  # terms start again with another link
             self._link, self.memory = link.id if link is not None else "", Memory()
@@ -66,7 +66,7 @@ class SiteLease:
         if link_of(state, LinkKind.ARBITER) is None:
             self.memory.forget_arbiter()
         now_s = boottime_s()
-        self.memory.observe(state, seen, reports, now_s)
+        self.memory.observe(state, observation, reports, now_s)
         self._stage.age_s(_stage_key(state), now_s)
         linked = self.of_site(state)
         self._armed.age_s(state.site.round if armed(state, linked) is not None else None, now_s)

@@ -33,7 +33,7 @@ class Round:
     wall_time: float
     view: View[ClusterState]
     policy: Policy
-    seen: Observation
+    observation: Observation
     answer: Answer | None
     """the complete result of the status query"""
     report: Report
@@ -68,7 +68,7 @@ def published(
         wall_time=done.wall_time,
         state=view.state,
         policy=done.policy,
-        seen=done.seen,
+        observation=done.observation,
         report=done.report,
         reports=reports,
         raft=_raft_seen(view, status, peers),
@@ -82,17 +82,17 @@ def published(
         replay_paused=answer is not None and answer.replay_paused,
         last_renewal_s=None if heard.contact_s is None else done.taken_s - heard.contact_s,
         progress=(last.progress if last else ProgressClock()).after(
-            view.state, reports, done.taken_s, done.seen.linked
+            view.state, reports, done.taken_s, done.observation.linked
         ),
     )
 
 
-def renewed(shown: NodeSnapshot, lease: LeaseSeen | None, heard: Heard) -> NodeSnapshot:
+def renewed(snapshot: NodeSnapshot, lease: LeaseSeen | None, heard: Heard) -> NodeSnapshot:
     """Return the same snapshot with a renewed lease. Ages stay relative to the time of the snapshot."""
-    age_s = None if heard.contact_s is None else shown.taken_s - heard.contact_s
-    seen = replace(shown.seen, lease=lease, contact_s=age_s)
-    reports = _reports(heard, shown.node, shown.report)
-    return replace(shown, seen=seen, reports=reports, last_renewal_s=age_s)
+    age_s = None if heard.contact_s is None else snapshot.taken_s - heard.contact_s
+    observation = replace(snapshot.observation, lease=lease, contact_s=age_s)
+    reports = _reports(heard, snapshot.node, snapshot.report)
+    return replace(snapshot, observation=observation, reports=reports, last_renewal_s=age_s)
 
 
 def _reports(heard: Heard, me: str, own: Report) -> Mapping[str, ReportSeen]:
@@ -209,31 +209,31 @@ class Sampler:
         self._counted: tuple[float, Report] | None = None
         """the time and content of the primary's report at the last sample"""
 
-    def see(self, shown: NodeSnapshot) -> Recent:
-        if shown.raft.leader is not None and shown.raft.term != self._term:
-            self._recent = replace(self._recent, term_since_s=shown.taken_s, saw_election=self._term > 0)
-            self._term = shown.raft.term
-        period = int(shown.taken_s // SAMPLE_S)
+    def see(self, snapshot: NodeSnapshot) -> Recent:
+        if snapshot.raft.leader is not None and snapshot.raft.term != self._term:
+            self._recent = replace(self._recent, term_since_s=snapshot.taken_s, saw_election=self._term > 0)
+            self._term = snapshot.raft.term
+        period = int(snapshot.taken_s // SAMPLE_S)
         if period != self._period:
             missed = 0 if self._period is None else min(period - self._period - 1, SAMPLES_KEPT)
-            samples = (*self._recent.samples, *[Sample()] * missed, self._with_load(CurrentStatus(shown, 0.0)))
+            samples = (*self._recent.samples, *[Sample()] * missed, self._with_load(CurrentStatus(snapshot, 0.0)))
             self._recent, self._period = replace(self._recent, samples=samples[-SAMPLES_KEPT:]), period
         return self._recent
 
-    def _with_load(self, present: CurrentStatus) -> Sample:
-        leader = present.state.leader or ""
-        seen = present.heard().get(leader)
+    def _with_load(self, status: CurrentStatus) -> Sample:
+        leader = status.state.leader or ""
+        seen = status.heard().get(leader)
         load = None if seen is None else seen.report.load
-        return replace(self._sample(present), leader=leader, sessions=None if load is None else load.sessions)
+        return replace(self._sample(status), leader=leader, sessions=None if load is None else load.sessions)
 
-    def _sample(self, present: CurrentStatus) -> Sample:
+    def _sample(self, status: CurrentStatus) -> Sample:
         before, self._counted = self._counted, None
-        heard = present.heard()
-        primary = heard.get(present.state.primary or "")
+        heard = status.heard()
+        primary = heard.get(status.state.primary or "")
         if primary is None or primary.report.in_recovery is not False:
             return Sample()
-        self._counted = at_s, report = present.published.taken_s - primary.age_s, primary.report
-        lags = (max(0, report.lsn - present.flushed_lsn(s.report)) for s in heard.values() if s.report.in_recovery)
+        self._counted = at_s, report = status.snapshot.taken_s - primary.age_s, primary.report
+        lags = (max(0, report.lsn - status.flushed_lsn(s.report)) for s in heard.values() if s.report.in_recovery)
         sample = Sample(max(lags, default=None), connections=sum(s.report.vitals.connections for s in heard.values()))
         if before is None or before[1].timeline != report.timeline or at_s - before[0] < SAMPLE_S / 10:
             return sample

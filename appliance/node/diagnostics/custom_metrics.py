@@ -65,9 +65,9 @@ def custom_metrics(
     def role() -> str:
         """Return PostgreSQL's role at the last observation, or an empty string if it is unknown."""
         latest = snapshot()
-        if latest is None or latest.seen.instance is None:
+        if latest is None or latest.observation.instance is None:
             return ""
-        return "standby" if latest.seen.instance.in_recovery else "primary"
+        return "standby" if latest.observation.instance.in_recovery else "primary"
 
     def log_failure(query: str, problem: str) -> None:
         events.emit("metrics.failed", "warning", query=query, problem=problem)

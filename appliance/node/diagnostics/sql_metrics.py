@@ -99,9 +99,9 @@ class SqlMetrics:
 
     def _work(self) -> None:
         while not self._ending.wait(_POLL_S):
-            self.look(time.monotonic())
+            self.poll(time.monotonic())
 
-    def look(self, now_s: float) -> None:
+    def poll(self, now_s: float) -> None:
         """Reload the file if it has changed, and run the queries that are due."""
         self._read()
         role, found = self._role(), dict[str, Found]()

@@ -102,7 +102,12 @@ class StallWatch:
 
 def _serves(state: ClusterState, report: Report) -> bool:
     """Return whether the report is that of a primary which serves clients and is meant to stay."""
-    held = state.appointment
-    if held is None or not held.opened or held.epoch != report.renew_epoch or state.running_operation() is not None:
+    appointment = state.appointment
+    if (
+        appointment is None
+        or not appointment.opened
+        or appointment.epoch != report.renew_epoch
+        or state.running_operation() is not None
+    ):
         return False
     return report.running and not (report.restarting or report.ending)

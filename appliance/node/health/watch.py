@@ -48,7 +48,7 @@ class HealthWatch:
 
     def observe(
         self,
-        seen: Observation,
+        observation: Observation,
         state: ClusterState,
         policy: Policy,
         reports: Mapping[str, ReportSeen],
@@ -59,15 +59,17 @@ class HealthWatch:
         now_s, result = boottime_s(), self._checker.result
         current, stuck = result.pid == pid, now_s - self._began_s > _STEP_LIMIT_S
         health = result.health if current and not stuck else replace(result.health, checked=False)
-        health = with_requirement(with_known_damage(health, state, seen.me.name), seen.commit_wait, policy.commit_wait)
+        health = with_requirement(
+            with_known_damage(health, state, observation.me.name), observation.commit_wait, policy.commit_wait
+        )
         needs_module = members_need_module(state, policy, reports)
-        health = with_missing_module(health, seen.me.name, seen.session_module, is_needed=needs_module)
-        runs = pid and major and state.initialised and not state.frozen and seen.stopping_s is None
+        health = with_missing_module(health, observation.me.name, observation.session_module, is_needed=needs_module)
+        runs = pid and major and state.initialised and not state.frozen and observation.stopping_s is None
         # Clients wait for an election, and a restarted node needs its CPU time for the first lease renewal.
-        if runs and seen.contact_s is not None and not (current and state.election is not None):
+        if runs and observation.contact_s is not None and not (current and state.election is not None):
             leader = reports.get(state.leader or "")
             theirs = leader.report.health if leader is not None else None
-            self._server = Server(pid, major, state.leader == seen.me.name, theirs.reference if theirs else None)
+            self._server = Server(pid, major, state.leader == observation.me.name, theirs.reference if theirs else None)
             if not current:
                 self._start()
         else:
@@ -77,28 +79,37 @@ class HealthWatch:
         if now_s - self._unchecked_s > _UNCHECKED_LIMIT_S:
             why = "a login or a query does not return" if stuck else result.problem or "they are still running"
             self.alerts += (Alert("health.unchecked", f"the fitness checks are incomplete: {why}", _HINT),)
-        storage = seen.storage
+        storage = observation.storage
         if current and storage is not None and result.logins is not None:
             storage = replace(storage, logins=result.logins)
-        health = self._as_primary(health, seen, state, policy, reports)
-        return replace(seen, storage=storage, health=health, dead_rows=result.dead_rows if current else {})
+        health = self._as_primary(health, observation, state, policy, reports)
+        return replace(observation, storage=storage, health=health, dead_rows=result.dead_rows if current else {})
 
     def _as_primary(
-        self, health: Health, seen: Observation, state: ClusterState, policy: Policy, reports: Mapping[str, ReportSeen]
+        self,
+        health: Health,
+        observation: Observation,
+        state: ClusterState,
+        policy: Policy,
+        reports: Mapping[str, ReportSeen],
     ) -> Health:
-        me, held, operation = seen.me.name, state.appointment, state.running_operation()
-        subjects, instance = fault_subjects(health), seen.instance
+        me, appointment, operation = observation.me.name, state.appointment, state.running_operation()
+        subjects, instance = fault_subjects(health), observation.instance
         if operation is not None and operation.target == me and operation.requester != ZONE_FAILOVER:
             self._accepted = subjects
         elif state.primary != me:
             self._accepted = frozenset()
-        if held is None or state.primary != me:
+        if appointment is None or state.primary != me:
             return health
-        if not held.opened and self._elected[0] != held.epoch:
-            self._elected = (held.epoch, boottime_s())
+        if not appointment.opened and self._elected[0] != appointment.epoch:
+            self._elected = (appointment.epoch, boottime_s())
         if subjects <= self._accepted:
             return health
-        is_open = held.opened and seen.admitted if instance is None else not instance.in_recovery and instance.admits
+        is_open = (
+            appointment.opened and observation.admitted
+            if instance is None
+            else not instance.in_recovery and instance.admits
+        )
         return replace(
             health,
             holds_gate=not is_open and holds_gate(state, reports, policy, subjects, boottime_s() - self._elected[1]),

@@ -52,7 +52,7 @@ FROM pg_stat_archiver
 @frozen
 class Inputs:
     state: ClusterState
-    seen: Observation
+    observation: Observation
     reports: Mapping[str, ReportSeen]
     archive_mode: str
     """The value in effect at the last successful status query."""
@@ -99,7 +99,7 @@ class ArchiveKeeper:
             self.archived = None
         if self._thread.ident is None and inputs.archive_mode != "off":
             self._thread.start()
-        if inputs.seen.postmaster is None and (before is None or before.seen.postmaster is not None):
+        if inputs.observation.postmaster is None and (before is None or before.observation.postmaster is not None):
             self._stopped = inputs  # it may be running again before the thread's next step
             self._wake.set()
 
@@ -108,7 +108,7 @@ class ArchiveKeeper:
             assert self._inputs is not None
             stopped, self._stopped = self._stopped, None
             try:
-                if stopped is not None and self._inputs.seen.postmaster is None:
+                if stopped is not None and self._inputs.observation.postmaster is None:
                     end_pushes(self._wal_dir.parent)
                 if stopped is not None:
                     self.step(stopped)
@@ -119,26 +119,35 @@ class ArchiveKeeper:
             self._wake.clear()
 
     def step(self, inputs: Inputs) -> None:
-        state, seen, held = inputs.state, inputs.seen, inputs.state.appointment
-        if seen.instance is None or inputs.archive_mode != "on":
+        state, observation, appointment = inputs.state, inputs.observation, inputs.state.appointment
+        if observation.instance is None or inputs.archive_mode != "on":
             self._sweep = None  # closes the directory, which may be replaced
-        if inputs.archive_mode == "off" or not may_complete_archive(state, seen):
+        if inputs.archive_mode == "off" or not may_complete_archive(state, observation):
             self._record, self.archived, self.alerts = None, None, ()
             remove_durably(self._file)
             return
-        converts = seen.upgrade is not None and seen.upgrade.converts
-        if held is None or not same_cluster(state, seen) or seen.job is not None or converts:
+        converts = observation.upgrade is not None and observation.upgrade.converts
+        if appointment is None or not same_cluster(state, observation) or observation.job is not None or converts:
             return
         record = self._load(f"{state.system_identifier}/{state.recovery.number}")
-        instance, directory = seen.instance, seen.directory
-        if instance is not None and not instance.in_recovery and held.opened and instance.timeline == held.timeline:
-            record = self._as_primary(inputs, record, held.timeline, instance.lsn)
-        elif seen.postmaster is None or (instance is not None and instance.in_recovery):
+        instance, directory = observation.instance, observation.directory
+        if (
+            instance is not None
+            and not instance.in_recovery
+            and appointment.opened
+            and instance.timeline == appointment.timeline
+        ):
+            record = self._as_primary(inputs, record, appointment.timeline, instance.lsn)
+        elif observation.postmaster is None or (instance is not None and instance.in_recovery):
             self._failure, self._parked, self._refused = "", {}, {}
-            if seen.postmaster is None and directory.was_primary and was_given(state, seen, directory.timeline):
+            if (
+                observation.postmaster is None
+                and directory.was_primary
+                and was_given(state, observation, directory.timeline)
+            ):
                 record = self._after_stop(inputs, record)
-            if held.opened:
-                record = replace(record, archived=_known(inputs, record, held.timeline) or record.archived)
+            if appointment.opened:
+                record = replace(record, archived=_known(inputs, record, appointment.timeline) or record.archived)
             if instance is not None:
                 self._settled(inputs, record.archived)
         self._store(record)
@@ -174,7 +183,7 @@ class ArchiveKeeper:
         if known is not None and inputs.archive_mode == "on":
             sweep = self._sweep or _names_in(self._wal_dir)
             names = list(islice(sweep, FILES_PER_STEP))
-            self._sweep = sweep if len(names) == FILES_PER_STEP and inputs.seen.instance is not None else None
+            self._sweep = sweep if len(names) == FILES_PER_STEP and inputs.observation.instance is not None else None
             status.settle(names, known.lsn, known.history, inputs.segment_bytes, below_timeline=own_timeline)
         return status
 
@@ -188,7 +197,7 @@ class ArchiveKeeper:
 
     def _after_stop(self, inputs: Inputs, record: _Record) -> _Record:
         """A primary archives its last segments while it shuts down."""
-        directory = inputs.seen.directory
+        directory = inputs.observation.directory
         if not directory.incarnation or directory.standby_signal:  # its markers may be copies of another member's
             return record
         stopped = record
@@ -197,7 +206,7 @@ class ArchiveKeeper:
             stopped = self._plan(inputs, replace(record, archived=known), directory.timeline)
         status = self._settled(inputs, stopped.archived, directory.timeline)
         archived = self._progress(inputs, stopped, status, None)
-        rewinding = (self._inputs or inputs).seen.directory.incarnation != directory.incarnation
+        rewinding = (self._inputs or inputs).observation.directory.incarnation != directory.incarnation
         # A restored directory has archived nothing itself, which says nothing about the WAL before it.
         return record if rewinding or not archived.lsn else replace(stopped, archived=archived)
 
@@ -261,7 +270,7 @@ class ArchiveKeeper:
         timeline, size = record.planned, inputs.segment_bytes
         before = record.archived or Archived(timeline, 0)
         lsn = before.lsn or archived_lsn(self._wal_dir, timeline, flushed_lsn or 0, size)
-        written_lsn = inputs.seen.directory.checkpoint_lsn if flushed_lsn is None else flushed_lsn
+        written_lsn = inputs.observation.directory.checkpoint_lsn if flushed_lsn is None else flushed_lsn
         # A shutdown may have archived any number of files, and a restore waits for this answer.
         limit = 0 if not lsn else None if flushed_lsn is None else 4 * FILES_PER_STEP
         for name in islice(segments_from(self._wal_dir, timeline, lsn, size), limit):
@@ -363,7 +372,7 @@ def _failing(message: str) -> Alert:
 
 
 def _known(inputs: Inputs, record: _Record, timeline: int) -> Archived | None:
-    peer = inputs.seen.linked.site.peer
+    peer = inputs.observation.linked.site.peer
     of_peer = peer.archived if peer is not None and peer.stanza == inputs.state.backups.stanza else None
     statements = (record.archived, of_peer, *(seen.report.archived for seen in inputs.reports.values()))
     return combined(inputs.state.timelines, timeline, (each for each in statements if each is not None))

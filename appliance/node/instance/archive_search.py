@@ -184,16 +184,16 @@ def _behind_gap(archive: Archive, lsn: int) -> int | None:
 
 def _followed(archive: Archive, state: ClusterState, own: Position) -> Archive:
     """Return the newest history. Each further timeline costs a request, so they are searched only if one can exist."""
-    held = state.appointment
-    assert held is not None
-    if not (sources.may_follow(state, held.timeline) or sources.may_follow(state, state.highest_timeline + 1)):
+    appointment = state.appointment
+    assert appointment is not None
+    if not (sources.may_follow(state, appointment.timeline) or sources.may_follow(state, state.highest_timeline + 1)):
         return archive
     with suppress(DamagedSegmentError):
         archive.has(archive.name(own.lsn))  # a slow archive that has further WAL gets more time
     newest = archive.newest(thorough=True)
     if not sources.may_follow(state, newest.timeline):
         return archive
-    if newest.timeline != held.timeline:
+    if newest.timeline != appointment.timeline:
         _expect_one_branch(newest, archive.timeline)
     return newest
 

@@ -112,7 +112,7 @@ class Assembly:
             pending_actions.promote_s = None
         if pending_actions.stop_s is None or not server.directory.shut_down:
             self._shut_down_s = None
-        pending_actions.look_at_gate(instance, runs=runs)
+        pending_actions.track_gate(instance, runs=runs)
 
     def unseen_s(self, now_s: float) -> float:
         return now_s - self._seen_s
@@ -176,7 +176,7 @@ class Assembly:
             told_upstream=details.told_upstream,
             source_oldest_lsn=primary.oldest_lsn if primary is not None else 0,
             not_promoted=self._not_promoted(now_s),
-            relay=self._relay.look(state, policy, reports, instance, now_s),
+            relay=self._relay.poll(state, policy, reports, instance, now_s),
             pages_staged=details.pages_staged,
             donor=donor(state, reports, policy, self._me, context.notes.damaged_sources),
             slots_there=needed_from(state, primary, reports),
@@ -199,15 +199,17 @@ class Assembly:
             lost=details.lost,
         )
 
-    def with_upkeep(self, context: Context, seen: Observation, answer: Answer | None, upkeep: Upkeep) -> Observation:
+    def with_upkeep(
+        self, context: Context, observation: Observation, answer: Answer | None, upkeep: Upkeep
+    ) -> Observation:
         """Add the periodic checks, and what the walsenders, slots and crashes show over time."""
         state, now_s = context.state, context.now_s
-        primary_runs = state.primary == self._me and seen.postmaster is not None
-        stopping = seen.stopping_s is not None
+        primary_runs = state.primary == self._me and observation.postmaster is not None
+        stopping = observation.stopping_s is not None
         foreign = self._senders.observe(state, context.policy, answer, context.reports, now_s)
         impersonated = frozenset(sender.counts_as for sender in foreign if sender.lasting and sender.counts_as)
         return replace(
-            seen,
+            observation,
             foreign_senders=foreign,
             durability=upkeep.durability and replace(upkeep.durability, impersonated=impersonated),
             commit_wait=upkeep.commit_wait,
@@ -275,56 +277,61 @@ def limited_by_age(storage: StorageSeen | None, server: ServerReading, now_s: fl
 
 
 def promotion_awaits_replay(context: Context, instance: InstanceSeen) -> bool:
-    held = context.state.appointment
-    if held is None or context.state.primary != context.me.name:
+    appointment = context.state.appointment
+    if appointment is None or context.state.primary != context.me.name:
         return False
-    return instance.in_recovery and instance.replayed_lsn < held.start.lsn
+    return instance.in_recovery and instance.replayed_lsn < appointment.start.lsn
 
 
 def known_lsn(context: Context, directory: DirectorySeen, *, runs: bool) -> int:
     """R13b: return how far its WAL must reach. Before a primary restarts in place, its standbys' reports count too."""
     state, me = context.state, context.me.name
-    held = state.appointment
+    appointment = state.appointment
     logged_lsn = reached_lsn(state, me, directory.incarnation)
-    if runs or held is None or not held.opened or state.primary != me:
+    if runs or appointment is None or not appointment.opened or state.primary != me:
         return logged_lsn
     others = (seen.report for name, seen in context.reports.items() if name != me)
-    standbys = (report for report in others if report.in_recovery and report.timeline == held.timeline)
+    standbys = (report for report in others if report.in_recovery and report.timeline == appointment.timeline)
     return max([logged_lsn, *(report.lsn for report in standbys if is_record_end(report.lsn))])
 
 
 def unrecorded_timeline(context: Context, directory: DirectorySeen) -> int | None:
     """Return the timeline assigned to this node, but only until its promotion is recorded."""
-    held = context.state.appointment
-    if held is None or held.opened or held.node != context.me.name or directory.kind is not DirectoryKind.CLUSTER:
+    appointment = context.state.appointment
+    if (
+        appointment is None
+        or appointment.opened
+        or appointment.node != context.me.name
+        or directory.kind is not DirectoryKind.CLUSTER
+    ):
         return None
-    return held.timeline
+    return appointment.timeline
 
 
-def needs_wal_end(state: ClusterState, seen: Observation, *, started_detached: bool) -> bool:
+def needs_wal_end(state: ClusterState, observation: Observation, *, started_detached: bool) -> bool:
     """R6: return whether a vote or a promotion needs the end of WAL, and SQL cannot provide it."""
-    held, instance = state.appointment, seen.instance
+    appointment, instance = state.appointment, observation.instance
     if instance is None:
-        final = started_detached or seen.postmaster is None or seen.postmaster.dead
+        final = started_detached or observation.postmaster is None or observation.postmaster.dead
     else:
         final = instance.detached and not (instance.replayed_all or instance.received_whole)
-    promoting = held is not None and not held.opened and state.primary == seen.me.name
-    at_rest = seen.directory.standby_signal and not seen.directory.stray_pid and seen.job is None
-    readable = wal_wait_s(seen.storage) <= WRITE_PATIENCE_S
+    promoting = appointment is not None and not appointment.opened and state.primary == observation.me.name
+    at_rest = observation.directory.standby_signal and not observation.directory.stray_pid and observation.job is None
+    readable = wal_wait_s(observation.storage) <= WRITE_PATIENCE_S
     return final and at_rest and (state.election is not None or promoting) and readable
 
 
-def conditions(state: ClusterState, seen: Observation, room: Room, *, confirms_locally: bool) -> Conditions:
+def conditions(state: ClusterState, observation: Observation, room: Room, *, confirms_locally: bool) -> Conditions:
     """Return the facts of this observation on which the desired settings depend."""
     return Conditions(
         room=room,
-        admits=admits(state, seen),
-        standby_admits=standby_admits(state, seen),
+        admits=admits(state, observation),
+        standby_admits=standby_admits(state, observation),
         confirms_locally=confirms_locally,
-        fetches_wal=needs_archive(seen),
-        pledge=seen.notes.pledge,
-        failed_start=seen.failed_start,
-        disk_is_full=is_full(seen.storage),
+        fetches_wal=needs_archive(observation),
+        pledge=observation.notes.pledge,
+        failed_start=observation.failed_start,
+        disk_is_full=is_full(observation.storage),
     )
 
 

@@ -49,8 +49,10 @@ class Access:
 
     def completed(self, settings: Settings, state: ClusterState, policy: CitusPolicy, *, in_recovery: bool) -> Settings:
         """Add the logins. The superuser's waits for the logged promotion, as standby.signal disappears before that."""
-        certificate, groups, held = settings.certificate, trusted(state), state.appointment
-        is_promoted = not in_recovery and held is not None and held.opened and held.node == self._config.name
+        certificate, groups, appointment = settings.certificate, trusted(state), state.appointment
+        is_promoted = (
+            not in_recovery and appointment is not None and appointment.opened and appointment.node == self._config.name
+        )
         databases = ",".join(f'"{name}"' for name in policy.databases)
         closed = () if is_promoted else (f"host {databases} {SUPERUSER} all reject",)
         tls, served = self._config.tls, self._config.server_tls

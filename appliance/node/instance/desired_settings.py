@@ -165,9 +165,9 @@ class DesiredSettings:
         return _names(awaited, state)
 
     def _of_standby_leader(self, state: ClusterState, policy: Policy) -> Settings:
-        standby, held, address = state.standby, state.appointment, self._installation.source.address
+        standby, appointment, address = state.standby, state.appointment, self._installation.source.address
         assert standby is not None
-        assert held is not None
+        assert appointment is not None
         settings, source = self.settings(state, policy.of_standby_leader(), ""), with_feedback(state, standby.source)
         restore = source.restore_command if standby.adopted else ""
         cleanup = {"archive_cleanup_command": source.archive_cleanup_command} if source.archive_cleanup_command else {}
@@ -177,7 +177,7 @@ class DesiredSettings:
             parameters={**settings.parameters, **cleanup, **hurry},
             primary_conninfo=self._installation.source.login.conninfo(address) if address else "",
             primary_slot_name=source.slot if address else "",
-            restore_command=restore and archive.filtered(restore, held.timeline),
+            restore_command=restore and archive.filtered(restore, appointment.timeline),
         )
 
     def _source_roles(self, state: ClusterState) -> tuple[str, ...]:

@@ -63,7 +63,7 @@ class Jobs:
         """Kill the job. It stays the current one until it has exited."""
         if self.current is not None:
             self.current.kill()
-            if not self.current.look().running:
+            if not self.current.poll().running:
                 self.current = None
 
     def adopt(self) -> bool:
@@ -76,4 +76,4 @@ class Jobs:
             return False
         self.current = job
         self.clone_source = str(job.label[0])
-        return job.look().running
+        return job.poll().running

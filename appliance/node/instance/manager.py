@@ -70,7 +70,7 @@ class LocalPostgres:
         self.files.forget_loaded()
         self.installation.use(binaries)
 
-    def settle(self) -> None:
+    def take_over_job(self) -> None:
         """Adopt an earlier node process's job, or finish an installation that a killed job left incomplete (R12)."""
         remove_leftovers(self.config.state_dir)
         if not self.jobs.adopt():

@@ -57,7 +57,7 @@ class Observer:
         self._pending_actions = pending_actions
         self._assembly = assembly.Assembly(me.name, pending_actions, boottime_s())
 
-    def look(
+    def poll(
         self,
         state: ClusterState,
         policy: Policy,
@@ -89,7 +89,7 @@ class Observer:
         if not server.adopting and (not self._assembly.changing_primary(state, now_s) or instance is None):
             self._reader.check_faults(instance, now_s)
         self._assembly.advance(context, server, instance)
-        self._settle_actions(server.directory, now_s)
+        self._note_finished_actions(server.directory, now_s)
 
         # The probe comes before the other files, which a hung disk would not deliver.
         storage = self._storage(context, server, instance)
@@ -101,13 +101,13 @@ class Observer:
 
         new_timeline = assembly.unrecorded_timeline(context, directory)
         details = self._reader.details(context, server.postmaster, new_timeline, answered=instance is not None)
-        seen = self._assembly.observation(context, directory, instance, storage, server.upgrade, details)
-        seen = self._reader.with_activity(seen, now_s)
-        seen = self._pending_actions.with_stop(seen, now_s)
-        seen = with_peers(seen, state, reports, self._reader.reached_lsn)
+        observation = self._assembly.observation(context, directory, instance, storage, server.upgrade, details)
+        observation = self._reader.with_activity(observation, now_s)
+        observation = self._pending_actions.with_stop(observation, now_s)
+        observation = with_peers(observation, state, reports, self._reader.reached_lsn)
         if server.adopting:
-            return self._reader.with_installed_modules(seen, policy)
-        return self._as_managed(context, seen)
+            return self._reader.with_installed_modules(observation, policy)
+        return self._as_managed(context, observation)
 
     def _instance(self, state: ClusterState, server: ServerReading) -> InstanceSeen | None:
         """R6: read pg_wal after the status query, so that the files are at least as new as its positions."""
@@ -116,7 +116,7 @@ class Observer:
         silent_s = self._assembly.silent_s(server.instance, boottime_s())
         return self._reader.with_wal_files(state, server.instance, silent_s)
 
-    def _settle_actions(self, directory: DirectorySeen, now_s: float) -> None:
+    def _note_finished_actions(self, directory: DirectorySeen, now_s: float) -> None:
         """Notice the end of a shutdown checkpoint, and of a requested one."""
         if self._assembly.awaits_checkpointer(directory) and not self._reader.checkpointer_works():
             self._assembly.shutdown_written(now_s)
@@ -156,45 +156,45 @@ class Observer:
             return directory
         return self._reader.stalled(directory)
 
-    def _as_managed(self, context: Context, seen: Observation) -> Observation:
+    def _as_managed(self, context: Context, observation: Observation) -> Observation:
         """Add the observations that concern only a server which runs with the appliance's settings."""
-        upkeep = self._reader.upkeep(context, seen)
-        seen = self._assembly.with_upkeep(context, seen, self.answer, upkeep)
-        seen = self._with_wal_end(context, seen)
-        seen = self._reader.with_features(context, seen)
+        upkeep = self._reader.upkeep(context, observation)
+        observation = self._assembly.with_upkeep(context, observation, self.answer, upkeep)
+        observation = self._with_wal_end(context, observation)
+        observation = self._reader.with_features(context, observation)
 
         # The desired settings depend on this observation, so they are updated before they are compared.
         room = self._desired.conditions.room
         self._desired.conditions = assembly.conditions(
-            context.state, seen, room, confirms_locally=self._reader.confirms_locally
+            context.state, observation, room, confirms_locally=self._reader.confirms_locally
         )
-        seen = self._reader.with_rebuild(context, seen)
-        seen = self._with_settings(context, seen)
-        return self._reader.with_diagnostics(context, seen)
+        observation = self._reader.with_rebuild(context, observation)
+        observation = self._with_settings(context, observation)
+        return self._reader.with_diagnostics(context, observation)
 
-    def _with_wal_end(self, context: Context, seen: Observation) -> Observation:
+    def _with_wal_end(self, context: Context, observation: Observation) -> Observation:
         """R6: read the end of WAL from the files when a vote or a promotion needs it and SQL cannot provide it."""
-        detached = self._reader.started_detached and seen.postmaster is not None
-        needed = assembly.needs_wal_end(context.state, seen, started_detached=detached)
+        detached = self._reader.started_detached and observation.postmaster is not None
+        needed = assembly.needs_wal_end(context.state, observation, started_detached=detached)
         wal_end, problem = self._reader.wal_end(context.now_s, needed=needed)
         trouble = f"cannot read the end of its WAL: {problem}" if problem else ""
         return replace(
-            seen,
+            observation,
             wal_end=wal_end,
             started_detached=detached,
             told_admits=self._reader.told_admits,
-            trouble=seen.trouble or trouble,
+            trouble=observation.trouble or trouble,
         )
 
-    def _with_settings(self, context: Context, seen: Observation) -> Observation:
+    def _with_settings(self, context: Context, observation: Observation) -> Observation:
         answer = self.answer
         if answer is None:
-            return seen
-        settings = self._reader.settings(context, seen, answer)
-        instance = seen.instance and replace(
-            seen.instance, pending=settings.pending, config_version=settings.config_version
+            return observation
+        settings = self._reader.settings(context, observation, answer)
+        instance = observation.instance and replace(
+            observation.instance, pending=settings.pending, config_version=settings.config_version
         )
-        if settings.changed and may_hang(seen.storage) and not answer.in_recovery:
+        if settings.changed and may_hang(observation.storage) and not answer.in_recovery:
             names = self._desired.sync_names(context.state, in_recovery=False)
-            seen = replace(seen, sync_names_changed=names != answer.synchronous_standby_names)
-        return replace(seen, settings_changed=settings.changed, instance=instance)
+            observation = replace(observation, sync_names_changed=names != answer.synchronous_standby_names)
+        return replace(observation, settings_changed=settings.changed, instance=instance)

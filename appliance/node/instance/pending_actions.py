@@ -84,21 +84,21 @@ class PendingActions:
         if self.checkpoint.repeat:
             self._took_s = took_s
 
-    def with_stop(self, seen: Observation, now_s: float) -> Observation:
+    def with_stop(self, observation: Observation, now_s: float) -> Observation:
         """Add what is known of a planned stop. The last checkpoint of its series predicts the shutdown."""
         if self.stop_s is not None:
-            seen = replace(seen, drained_s=self._drain_seen_s - self._drain_began_s)
+            observation = replace(observation, drained_s=self._drain_seen_s - self._drain_began_s)
         age_s = now_s - self._checkpoint_s
         ready = self.checkpointed_operation == self._series and (self.checkpointing or age_s < _MEASURED_S)
         if not (self.kill_s is not None or self.checkpointed_operation):
-            return seen
+            return observation
         return replace(
-            seen,
+            observation,
             killed=self.killed,
             killed_in=self.killed_in,
             killed_s=None if self.kill_s is None or self.stop_s is None else now_s - self.kill_s,
             checkpointed_s=age_s,
-            stop_estimate=StopEstimate(0.0, round(self._took_s, 1)) if ready else seen.stop_estimate,
+            stop_estimate=StopEstimate(0.0, round(self._took_s, 1)) if ready else observation.stop_estimate,
         )
 
     def role_changed_s(self, now_s: float, *, primary: bool) -> float | None:
@@ -107,7 +107,7 @@ class PendingActions:
             self._role = primary, None if self._role is None else now_s
         return None if self._role[1] is None else now_s - self._role[1]
 
-    def look_at_gate(self, instance: InstanceSeen | None, *, runs: bool) -> None:
+    def track_gate(self, instance: InstanceSeen | None, *, runs: bool) -> None:
         """Track this postmaster's connection gate (R5a). A restarted node process uses a later LSN, which is safe."""
         if instance is not None:
             self.admitted = instance.admits

@@ -47,14 +47,14 @@ class _Place:
     burst: FillRate = field(default_factory=lambda: FillRate(0.35, periods=5, needed=2))
     fill: FillRate = field(default_factory=lambda: FillRate(20.0, periods=3, needed=3))
 
-    def hear_space(self, space: dict[str, Any], at_s: float) -> None:
+    def receive_space(self, space: dict[str, Any], at_s: float) -> None:
         self.device = space["device"]
         self.burst.add(space["free"], at_s)
         self.fill.add(space["free"], at_s)
         if "free" in self.result or self.result.get("exhausted"):
             self.result |= space
 
-    def hear(self, message: dict[str, Any]) -> None:
+    def receive(self, message: dict[str, Any]) -> None:
         self.device = message.get("device", 0 if "path" in message else self.device)
         self.path = message.get("path", self.path)
         if "thread" in message:
@@ -90,14 +90,14 @@ class ProbeClient:
         self.flushed_lsn = self._flushed_before = 0
         """Set by the observer: the end of the WAL that PostgreSQL has synced."""
 
-    def look(self, patience_s: float) -> StorageSeen | None:
+    def poll(self, patience_s: float) -> StorageSeen | None:
         """Return the current storage state, or None if nothing is known yet.
 
         If more than `patience_s` has passed since the previous call, that gap does not count as a stall. The host or
         this process was suspended, and the result may be about to arrive.
         """
         now_s = boottime_s()
-        self._hear(now_s)
+        self._receive(now_s)
         if now_s - self._looked_s > patience_s:
             self._count_from(now_s)
             self._heard_s = now_s
@@ -209,7 +209,7 @@ class ProbeClient:
             return False
         return stat.rpartition(")")[2].split()[0] in WAITING
 
-    def _hear(self, now_s: float) -> None:
+    def _receive(self, now_s: float) -> None:
         if self._process is None or self._process.stdout is None:
             return
         with suppress(BlockingIOError):
@@ -218,9 +218,9 @@ class ProbeClient:
                 *lines, self._unread = (self._unread + chunk).split(b"\n")
                 for message in map(json.loads, lines):
                     if message["place"] != probe.SPACE:
-                        self._places[message["place"]].hear(message)
+                        self._places[message["place"]].receive(message)
                     for name in message.keys() & {"data", "wal"}:
-                        self._places[name].hear_space(message[name], message["at"])
+                        self._places[name].receive_space(message[name], message["at"])
 
     def _supervise(self, now_s: float) -> None:
         """Keep one probe running. At most one more may hang in the kernel."""

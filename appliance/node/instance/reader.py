@@ -137,7 +137,7 @@ class Reader:
         postmaster = self._adoption.aim(found, postmaster, foreign=adopting)
         self._control = found.control
         self._pid = postmaster.pid if postmaster is not None else 0
-        self._answer = self._local.monitor.look(limit_s) if postmaster is not None else None
+        self._answer = self._local.monitor.poll(limit_s) if postmaster is not None else None
         return ServerReading(
             directory=directory,
             postmaster=postmaster,
@@ -180,7 +180,7 @@ class Reader:
 
     def check_faults(self, instance: InstanceSeen | None, now_s: float) -> None:
         repaired_files = self._local.installation.configuration.repaired_files
-        self._faults.look(instance, self._local.passwords.credentials, now_s, repaired_files)
+        self._faults.poll(instance, self._local.passwords.credentials, now_s, repaired_files)
 
     def checkpointer_works(self) -> bool:
         return self._activity.checkpointer_works(self._pid)
@@ -197,13 +197,13 @@ class Reader:
             return None
         if self._answer is not None:
             self._probe.flushed_lsn = self._answer.flushed_lsn or self._answer.received_lsn or 0
-        return None if foreign else self._probe.look(patience_s)
+        return None if foreign else self._probe.poll(patience_s)
 
     def confirm_start(self, *, answered: bool) -> None:
         self._local.server.confirm_start(answered=answered)
 
     def watch_replay(self, now_s: float) -> None:
-        self.replay.look(self._local.data_dir, now_s)
+        self.replay.poll(self._local.data_dir, now_s)
 
     def stalled(self, directory: DirectorySeen) -> DirectorySeen:
         """Read the WAL files: the standby may have diverged (R14), or wait for WAL that is lost (R15).
@@ -253,35 +253,37 @@ class Reader:
             lost=self._local.builder.lost(),
         )
 
-    def with_activity(self, seen: Observation, now_s: float) -> Observation:
-        segment_bytes = 0 if may_hang(seen.storage) else self._segment_bytes
-        activity = self._activity.observe(seen, self._pid, now_s, self._estimator.dirty_bytes, segment_bytes)
+    def with_activity(self, observation: Observation, now_s: float) -> Observation:
+        segment_bytes = 0 if may_hang(observation.storage) else self._segment_bytes
+        activity = self._activity.observe(observation, self._pid, now_s, self._estimator.dirty_bytes, segment_bytes)
         buffer_bytes = self._answer.buffer_bytes if self._answer is not None else 0
-        estimate = self._estimator.observe(seen.instance, buffer_bytes, activity, now_s)
-        return replace(seen, activity=activity, stop_estimate=estimate)
+        estimate = self._estimator.observe(observation.instance, buffer_bytes, activity, now_s)
+        return replace(observation, activity=activity, stop_estimate=estimate)
 
     @property
     def reached_lsn(self) -> int:
         """How far a stopping primary is known to have flushed."""
         return self._activity.reached_lsn
 
-    def upkeep(self, context: Context, seen: Observation) -> Upkeep:
+    def upkeep(self, context: Context, observation: Observation) -> Upkeep:
         """Run the periodic checks that are due."""
         state, policy, reports, now_s = context.state, context.policy, context.reports, context.now_s
         answer, durability = self._answer, self._durability
-        idle = answer is not None and state.election is None and not may_hang(seen.storage)
-        set_is_empty = seen.postmaster is not None and needs_no_standby(state, self._me)
+        idle = answer is not None and state.election is None and not may_hang(observation.storage)
+        set_is_empty = observation.postmaster is not None and needs_no_standby(state, self._me)
         self._checkpointer.observe(answer, now_s, set_is_empty=set_is_empty)
         durability.observe(answer if idle else None, policy, now_s)
-        commit_wait, held = self._local.commit_wait, state.appointment
+        commit_wait, appointment = self._local.commit_wait, state.appointment
         self._configure_modules(policy)
-        if answer is not None and not may_hang(seen.storage):
-            commit_wait.observe(answer, self._local.binaries, held.epoch if held and held.node == self._me else 0)
-        elif not state.initialised and seen.me.role is not NodeRole.WITNESS:
+        if answer is not None and not may_hang(observation.storage):
+            commit_wait.observe(
+                answer, self._local.binaries, appointment.epoch if appointment and appointment.node == self._me else 0
+            )
+        elif not state.initialised and observation.me.role is not NodeRole.WITNESS:
             commit_wait.observe_files(self._local.binaries)  # a bootstrap needs to know whether it is installed
-        self._observe_session_module(seen, state)
+        self._observe_session_module(observation, state)
         standbys = streaming_addresses(state, reports) if state.primary == self._me else {}
-        self._readiness.observe(now_s, standbys, idle=idle and seen.job is None)
+        self._readiness.observe(now_s, standbys, idle=idle and observation.job is None)
         self._archive_mode = self._archive_mode if answer is None else answer.archive_mode
         unsafe = "fsync is off" if "fsync" in durability.unsafe_settings else self._readiness.unfit
         return Upkeep(
@@ -312,32 +314,34 @@ class Reader:
         """R6: return the end of WAL once it has been read from the files, and why that has failed."""
         return self._wal.wal_end(now_s, needed=needed), self._wal.problem
 
-    def with_features(self, context: Context, seen: Observation) -> Observation:
+    def with_features(self, context: Context, observation: Observation) -> Observation:
         """Add the link, the logical slots, the source of a standby cluster and the health checks."""
         state, policy, reports = context.state, context.policy, context.reports
-        seen = replace(seen, linked=self._linked(state, seen, reports))
-        logical = self._local.installation.logical.observe(state, policy, seen, self._answer, reports)
-        seen = replace(seen, logical=logical)
-        seen = replace(seen, source=self._observe_source(state, policy, seen, reports, self._segment_bytes))
+        observation = replace(observation, linked=self._linked(state, observation, reports))
+        logical = self._local.installation.logical.observe(state, policy, observation, self._answer, reports)
+        observation = replace(observation, logical=logical)
+        observation = replace(
+            observation, source=self._observe_source(state, policy, observation, reports, self._segment_bytes)
+        )
         if self._health is None:
-            return seen
+            return observation
         major = self._local.binaries.major if self._answer is not None or self._local.monitor.refusal else 0
-        seen = self._health.observe(seen, state, policy, reports, self._pid, major)
-        return self._estimator.with_unlogged(seen, self._health.unlogged_bytes)
+        observation = self._health.observe(observation, state, policy, reports, self._pid, major)
+        return self._estimator.with_unlogged(observation, self._health.unlogged_bytes)
 
-    def with_rebuild(self, context: Context, seen: Observation) -> Observation:
-        return self._rebuild.observe(context.state, seen, context.reports, context.now_s)
+    def with_rebuild(self, context: Context, observation: Observation) -> Observation:
+        return self._rebuild.observe(context.state, observation, context.reports, context.now_s)
 
-    def settings(self, context: Context, seen: Observation, answer: Answer) -> SettingsReading:
-        changed = self._settings.differ(context.state, context.policy, seen, answer)
+    def settings(self, context: Context, observation: Observation, answer: Answer) -> SettingsReading:
+        changed = self._settings.differ(context.state, context.policy, observation, answer)
         pending = {**self._settings.pending, **self._local.commit_wait.pending, **self._local.session_module.pending}
         return SettingsReading(changed, pending, self._settings.config_version)
 
-    def with_diagnostics(self, context: Context, seen: Observation) -> Observation:
+    def with_diagnostics(self, context: Context, observation: Observation) -> Observation:
         """Hand the observation to the archive's keeper, and add the lag and the alerts."""
         state, reports, now_s = context.state, context.reports, context.now_s
         if self._control is not None:
-            self._archive.see(Inputs(state, seen, reports, self._archive_mode, self._segment_bytes))
+            self._archive.see(Inputs(state, observation, reports, self._archive_mode, self._segment_bytes))
         sources = (
             self._settings,
             self._faults,
@@ -347,11 +351,14 @@ class Reader:
             self._health,
             self._checkpointer,
         )
-        alerts = (*(alert for each in sources if each for alert in each.alerts), *outdated_alerts(seen.postmaster))
+        alerts = (
+            *(alert for each in sources if each for alert in each.alerts),
+            *outdated_alerts(observation.postmaster),
+        )
         return replace(
-            seen,
-            lag=self._lag.observe(state, seen, self._answer, reports, now_s),
-            unarchived=self._lag.unarchived(seen, self._segment_bytes, now_s),
+            observation,
+            lag=self._lag.observe(state, observation, self._answer, reports, now_s),
+            unarchived=self._lag.unarchived(observation, self._segment_bytes, now_s),
             alerts=(*alerts, *archiving_disabled(self._answer, self._me, reports)),
         )
 
@@ -408,13 +415,13 @@ class Reader:
     def _failed_start(self, guard: GuardStatus | None, *, answered: bool, now_s: float) -> FailedStart | None:
         refused, self._pending_actions.start_refused = self._pending_actions.start_refused, ""
         begin = self._local.server.log_begin
-        return self._starts.look(guard, answered=answered, now_s=now_s, refused=refused, log_begin=begin)
+        return self._starts.poll(guard, answered=answered, now_s=now_s, refused=refused, log_begin=begin)
 
     def _job(self) -> JobSeen | None:
         job = self._local.jobs.current
         if job is None:
             return None
-        seen = job.look()
+        seen = job.poll()
         return JobSeen(
             kind=seen.kind,
             running=seen.running,
@@ -445,21 +452,21 @@ class Reader:
         ended = [Position(left.timeline, left.switch_lsn) for left in without_empty(history)]
         return dict(zip((*(each.timeline for each in ended[1:]), timeline), ended, strict=True))
 
-    def with_installed_modules(self, seen: Observation, policy: Policy) -> Observation:
+    def with_installed_modules(self, observation: Observation, policy: Policy) -> Observation:
         """Prepare the modules for the first start of a server that is being adopted."""
         self._configure_modules(policy)
         self._local.commit_wait.observe_files(self._local.binaries)
-        return replace(seen, commit_wait=self._local.commit_wait.seen)
+        return replace(observation, commit_wait=self._local.commit_wait.seen)
 
     def _configure_modules(self, policy: Policy) -> None:
         self._local.commit_wait.wanted = policy.commit_wait != "off"
         self._local.session_module.wanted = policy.pooled_sessions != "off"
 
-    def _observe_session_module(self, seen: Observation, state: ClusterState) -> None:
+    def _observe_session_module(self, observation: Observation, state: ClusterState) -> None:
         module = self._local.session_module
         if self._answer is None:
             return
-        if not may_hang(seen.storage):
+        if not may_hang(observation.storage):
             module.check(self._local.binaries, at_once=module.is_absent)
         has_routers = any(not token.revoked for token in state.router_tokens)
         module.observe(self._answer, has_poolers=has_routers or self._local.config.pgbouncer is not None)
@@ -468,7 +475,7 @@ class Reader:
         self,
         state: ClusterState,
         policy: Policy,
-        seen: Observation,
+        observation: Observation,
         reports: Mapping[str, ReportSeen],
         segment_bytes: int,
     ) -> SourceSeen:
@@ -478,7 +485,7 @@ class Reader:
             else {}
         )
         command = {**policy.parameters_of(in_recovery=False), **own}.get("archive_command", "")
-        return self._local.installation.source.observe(state, policy, seen, reports, segment_bytes, command)
+        return self._local.installation.source.observe(state, policy, observation, reports, segment_bytes, command)
 
 
 def _without_partial_record(seen: InstanceSeen, wal_dir: Path, segment_bytes: int) -> InstanceSeen:

@@ -77,7 +77,7 @@ class SettingsFiles:
         waits = awaits_restart(answer.fixed, self._desired.settings(state, policy, ""), self._data_dir)
         return {name: Pending(*values) for name, values in waits.items()}
 
-    def look_at_loaded(self, answer: Answer) -> None:
+    def check_loaded(self, answer: Answer) -> None:
         """Schedule another reload if the loaded settings are not the requested ones.
 
         An outside reload may have loaded values that are no longer in any file. A role or database may also have an

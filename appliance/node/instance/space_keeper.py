@@ -47,16 +47,18 @@ class SpaceKeeper:
         self._monitor = Monitor(config.postgresql.socket_dir, config.postgresql.port)
         self._events = events
         self._record = record
-        self._shown: NodeSnapshot | None = None
+        self._snapshot: NodeSnapshot | None = None
         self._thread: threading.Thread | None = None
         self._sampled_s = 0.0
 
-    def see(self, shown: NodeSnapshot) -> None:
-        seen = shown.seen
-        is_adopted = seen.adoption is None or not is_foreign(shown.state, shown.node, converted=seen.adoption.converted)
-        is_managed = seen.postmaster is not None and not seen.directory.stray_pid and is_adopted
-        is_needed = is_managed and any(is_short(place) for _, place in places(seen.storage))
-        self._shown = shown if is_needed else None
+    def see(self, snapshot: NodeSnapshot) -> None:
+        observation = snapshot.observation
+        is_adopted = observation.adoption is None or not is_foreign(
+            snapshot.state, snapshot.node, converted=observation.adoption.converted
+        )
+        is_managed = observation.postmaster is not None and not observation.directory.stray_pid and is_adopted
+        is_needed = is_managed and any(is_short(place) for _, place in places(observation.storage))
+        self._snapshot = snapshot if is_needed else None
         if is_needed and (self._thread is None or not self._thread.is_alive()):
             self._thread = threading.Thread(target=self._run, name="space", daemon=True)
             self._thread.start()
@@ -64,25 +66,25 @@ class SpaceKeeper:
     def _run(self) -> None:
         watches = defaultdict[str, FillerWatch](FillerWatch)
         with contained("SpaceKeeper", self._record), closing(self._monitor):
-            while (shown := self._shown) is not None:
+            while (snapshot := self._snapshot) is not None:
                 began_s = time.thread_time()
                 try:
                     disks = {disk_space.pool(path): path for path in (self._data_dir / "pg_wal", self._data_dir)}
-                    pause_s = min(self._check(path, watches[pool], shown) for pool, path in disks.items())
+                    pause_s = min(self._check(path, watches[pool], snapshot) for pool, path in disks.items())
                 except (OSError, PostgresError):  # the control loop reports a broken disk or server
                     pause_s = _LONGEST_PAUSE_S
                 if boottime_s() - self._sampled_s > _SESSION_KEPT_S:
                     self._monitor.close()
                 time.sleep(max(pause_s, 2 * (time.thread_time() - began_s)))  # there may be thousands of sessions
 
-    def _check(self, path: Path, watch: FillerWatch, shown: NodeSnapshot) -> float:
+    def _check(self, path: Path, watch: FillerWatch, snapshot: NodeSnapshot) -> float:
         """Check one disk, and return the time until its next check."""
         space = disk_space.measure(path)
         if not space.total_bytes:
             return _LONGEST_PAUSE_S
         free_bytes = space.free_bytes
         floor = floor_bytes(space.total_bytes)
-        standbys = streaming_standbys(shown, boottime_s())
+        standbys = streaming_standbys(snapshot, boottime_s())
         spare = min(free_bytes - floor, max(map(spare_bytes, standbys), default=free_bytes))
         pause_s = max(_SHORTEST_PAUSE_S, (spare - floor) / _FASTEST_BYTES_PER_S)
         if pause_s >= _LONGEST_PAUSE_S:
@@ -119,7 +121,7 @@ def streaming_standbys(snapshot: NodeSnapshot, now_s: float) -> list[Report]:
     """Return their reports, or none if that of a connected standby is late or missing. It may have space to spare."""
     oldest_s = 2 * FRESH_S - (now_s - snapshot.taken_s)
     current = {name: seen.report for name, seen in snapshot.reports.items() if seen.age_s <= oldest_s}
-    instance = snapshot.seen.instance
+    instance = snapshot.observation.instance
     if instance is None or any(sender.member not in current for sender in instance.senders):
         return []
     return [report for report in current.values() if report.streaming]

@@ -44,7 +44,7 @@ class NoGuard(GuardClient):
 class NoPostgres(LocalPostgres):
     """No rule in appliance.ha uses PostgreSQL on a witness, so there is nothing to clean up either."""
 
-    def settle(self) -> None:
+    def take_over_job(self) -> None:
         return
 
 

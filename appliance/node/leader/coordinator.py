@@ -246,15 +246,15 @@ class Coordinator:
 
     def _confirm(self, term: int, report: Report, epoch: int) -> int | None:
         view = self._replica.view()
-        held = view.state.appointment
-        if not view.is_leader or view.term != term or held is None or view.state.lease is not LeaseStatus.HELD:
+        appointment = view.state.appointment
+        if not view.is_leader or view.term != term or appointment is None or view.state.lease is not LeaseStatus.HELD:
             return None
-        if held.node != report.node or held.epoch != epoch or view.state.election is not None:
+        if appointment.node != report.node or appointment.epoch != epoch or view.state.election is not None:
             return None
         applied = (report.site.term, report.site.after_s) if report.site is not None else None
         if view.state.site is not None and (follows(view.state) or applied != lease_terms(view.state)):
             return None  # R25: the primary must limit its lease as the log requires
-        if not held.opened and self._promotion_stalled_s(term, epoch, held.node) > PROMOTION_LIMIT_S:
+        if not appointment.opened and self._promotion_stalled_s(term, epoch, appointment.node) > PROMOTION_LIMIT_S:
             return None  # the promotion is stuck: let the lease expire so that another member is elected
         return epoch if self._ledger.confirm(term, epoch, boottime_s()) else None
 
@@ -265,10 +265,12 @@ class Coordinator:
     def step(self, view: View[ClusterState], policy: Policy) -> str:
         """Run `plan` if this node leads and no proposal is in flight. Return a description of the current activity."""
         self.silence_left_s = math.inf
-        held = view.state.appointment
-        opened_s = self._opened.age_s(held.epoch if held is not None and held.opened else 0, boottime_s())
+        appointment = view.state.appointment
+        opened_s = self._opened.age_s(
+            appointment.epoch if appointment is not None and appointment.opened else 0, boottime_s()
+        )
         self._config.age_s(view.state.config.version, boottime_s())  # a follower may be the next Raft leader (R9a)
-        self._missed_failovers.hear(view, policy)
+        self._missed_failovers.track(view, policy)
         if view.leader is not None and not view.is_leader:
             self._received = {}  # members now report elsewhere, so in a later term these ages would be wrong
         if not view.is_leader or view.leading_since_s is None:
@@ -389,7 +391,7 @@ class Coordinator:
         epoch = state.appointment.epoch if state.appointment is not None else 0
         confirmed_s = self._ledger.confirmed_s(view.term, epoch)
         in_vain, vain_s, vain_because = self._no_winner
-        reports, held, linked = of_generation(state, self.reports()), state.appointment, self._linked(state)
+        reports, appointment, linked = of_generation(state, self.reports()), state.appointment, self._linked(state)
         self._progress = self._progress.after(state, reports, now_s, linked)
         leader = LeaderSeen(
             leading_s=now_s - since_s,
@@ -409,7 +411,7 @@ class Coordinator:
             idle_s=self._progress.idle_s(now_s),
             primary_stall_s=self._primary_stall_s(now_s, policy),
         )
-        primary = reports.get(held.node) if held is not None else None
+        primary = reports.get(appointment.node) if appointment is not None else None
         heard_at = wall_time(primary.age_s) if primary is not None else ""
         own = reports.get(consensus.name)
         ahead_s = own.clock.wall_ahead_s if own is not None and own.clock is not None else 0.0
@@ -442,13 +444,13 @@ class Coordinator:
 
         The time restarts with every term, promotion, stop and recovery, because the standbys have to connect again.
         """
-        held = view.state.appointment
-        if held is None or held.node not in self._received:
+        appointment = view.state.appointment
+        if appointment is None or appointment.node not in self._received:
             return {}
-        report = self._received[held.node][1]
-        serves = held.opened and (report.in_recovery is not None or report.activity is None)
-        stands = standing(view.state.members.keys() - {held.node}, report)
-        keys = {name: (view.term, held.epoch, serves, name, lsn) for name, lsn in stands.items()}
+        report = self._received[appointment.node][1]
+        serves = appointment.opened and (report.in_recovery is not None or report.activity is None)
+        stands = standing(view.state.members.keys() - {appointment.node}, report)
+        keys = {name: (view.term, appointment.epoch, serves, name, lsn) for name, lsn in stands.items()}
         self._away = {key: self._away.get(key, now_s) for key in keys.values()}
         return {name: now_s - self._away[key] for name, key in keys.items()}
 

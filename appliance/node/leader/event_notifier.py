@@ -65,9 +65,9 @@ class EventNotifier:
 
     def _work(self) -> None:
         while not self._ending.wait(_POLL_S):
-            self.look()
+            self.poll()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Deliver new events if this node is the Raft leader. Record the progress even if it no longer is."""
         view = self._replica.view()
         news = [hidden_event(event) for event in view.state.events if event.number > max(view.state.told, self._told)]

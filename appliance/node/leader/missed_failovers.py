@@ -27,7 +27,7 @@ class MissedFailovers:
         self._silent_s = 0.0
         self.last: Standstill | None = None
 
-    def hear(self, view: View[ClusterState], policy: Policy) -> None:
+    def track(self, view: View[ClusterState], policy: Policy) -> None:
         """Detect the end of a period without a quorum. Called in every iteration, on every node.
 
         Only the first Raft leader after that period reports it. The term shows whether it is the first: a node that was
@@ -46,25 +46,25 @@ class MissedFailovers:
             message = f"the cluster had no quorum for {alone_s:.0f} s, so no primary could be elected"
             self._end(alone_s, Reason("quorum.none", message))
 
-    def watch(self, now: Situation, *, acts: bool) -> None:
+    def watch(self, situation: Situation, *, acts: bool) -> None:
         """Track an unresponsive primary that is not being replaced yet, and log it once.
 
         `acts` is true if the current plan has commands.
         """
-        held, silent_s = now.state.appointment, silence_s(now.leader)
-        if held is None or now.state.lease is not LeaseStatus.HELD:
+        appointment, silent_s = situation.state.appointment, silence_s(situation.leader)
+        if appointment is None or situation.state.lease is not LeaseStatus.HELD:
             self._silent = None  # the history records the outcome
-        elif silent_s > now.policy.failure_timeout_s:
+        elif silent_s > situation.policy.failure_timeout_s:
             if self._silent is None and not acts:
-                why = explain(now.state, now.reports, now.policy, 0.0).failover
+                why = explain(situation.state, situation.reports, situation.policy, 0.0).failover
                 if why.code in _WAITED_FOR:
-                    self._silent = held.epoch, why
+                    self._silent = appointment.epoch, why
                     self._log("coordinator.waits", why.code, why.text)
             self._silent_s = silent_s
         elif self._silent is not None:
             epoch, why = self._silent
             self._silent = None
-            if epoch == held.epoch:
+            if epoch == appointment.epoch:
                 self._end(self._silent_s, why)
 
     def _end(self, seconds: float, why: Reason) -> None:

@@ -128,7 +128,7 @@ class RequestHandler:
     def _handle(self, request: OperatorRequest, term: int) -> OperatorAnswer:
         wish, spec = request.wish, spec_of(request.wish.kind)
         if spec.needs_reports:
-            self._hear(wish)
+            self._await_reports(wish)
         try:
             archive = self._search_archive(wish) if request.dry_run else None
             shown = self._prospect(wish, archive)
@@ -153,22 +153,24 @@ class RequestHandler:
         command = with_request(spec.to_command(wish, context), request.id, request.wish, request.digest)
         return self._left(request, self._propose(command, request, checks))
 
-    def _checked(self, wish: requests.Request, context: RequestContext) -> tuple[requests.Request, tuple[Check, ...]]:
-        spec = spec_of(wish.kind)
-        checks = spec.admit(wish, context)
+    def _checked(
+        self, request: requests.Request, context: RequestContext
+    ) -> tuple[requests.Request, tuple[Check, ...]]:
+        spec = spec_of(request.kind)
+        checks = spec.admit(request, context)
         if spec.refused_by(checks) is None:  # only now, as a trial start loads the libraries in the settings
-            checks += self._examined(wish, context.state)
+            checks += self._examined(request, context.state)
         if spec.refused_by(checks) is None:
             for feature in FEATURES:
-                if feature.examines(wish, context.state):
-                    wish, more = feature.load(feature.examiner)(wish, context, self._cluster)
+                if feature.examines(request, context.state):
+                    request, more = feature.load(feature.examiner)(request, context, self._cluster)
                     checks += more
-            if spec.refused_by(checks) is None and (service := self._serving(wish.kind)) is not None:
-                wish, more = service.examine(wish, context)
+            if spec.refused_by(checks) is None and (service := self._serving(request.kind)) is not None:
+                request, more = service.examine(request, context)
                 checks += more
         if spec.refused_by(checks) is None and context.dry_run:
-            checks += _tried(wish, context)
-        return wish, checks
+            checks += _tried(request, context)
+        return request, checks
 
     def _context(self, request: OperatorRequest, shown: Prospect | None) -> RequestContext:
         state, status, reports = self._replica.view().state, self._replica.status(), self._reports()
@@ -197,15 +199,15 @@ class RequestHandler:
             linked=self._linked(state),
         )
 
-    def _examined(self, wish: requests.Request, present: ClusterState) -> tuple[Check, ...]:
+    def _examined(self, request: requests.Request, present: ClusterState) -> tuple[Check, ...]:
         """Test changed settings with the PostgreSQL of every reachable data node that is not in maintenance."""
         before = present.config.document
-        after = spec_of(wish.kind).new_document(wish, before)
+        after = spec_of(request.kind).new_document(request, before)
         new_source = read_policy(after).source not in {None, read_policy(before).source}
         same_parameters = read_policy(after).parameters == read_policy(before).parameters  # `citus` adds some
         if before.get(_SECTION) == after.get(_SECTION) and same_parameters and not new_source:
             return ()
-        self._hear(wish)
+        self._await_reports(request)
         reports = self._reports()
         names = [m.name for m in present.members.values() if m.role is not NodeRole.WITNESS and m.maintenance is None]
         names = [name for name in names if present.upgrade is None or name != present.upgrade.kept]
@@ -229,7 +231,7 @@ class RequestHandler:
             time.sleep(HEAR_LOOK_S)
         return answer
 
-    def _hear(self, wish: requests.Request) -> None:
+    def _await_reports(self, request: requests.Request) -> None:
         """Wait until the reports match the connected members.
 
         A new Raft leader has no reports yet, so a running member would appear dead. A member that has just stopped
@@ -241,16 +243,16 @@ class RequestHandler:
             connected = frozenset({status.name, *(peer.name for peer in status.peers if peer.connected)})
             heard = {name for name, seen in reports.items() if seen.age_s <= FRESH_S}
             unheard = (connected & state.members.keys()) - heard
-            has_just_stopped = _leaving_member(wish) in heard - connected
-            is_early = spec_of(wish.kind).is_early(state, reports, Peers(frozenset(status.members.names), connected))
+            has_just_stopped = _leaving_member(request) in heard - connected
+            is_early = spec_of(request.kind).is_early(state, reports, Peers(frozenset(status.members.names), connected))
             if not (unheard or has_just_stopped or is_early):
                 return
             time.sleep(HEAR_LOOK_S)
 
-    def _search_archive(self, wish: requests.Request) -> ArchiveEnd | None:
+    def _search_archive(self, request: requests.Request) -> ArchiveEnd | None:
         """Ask the member that would replay the archive how far it would get (R34)."""
         state = self._replica.view().state
-        member = spec_of(wish.kind).replayer(wish, state, self._reports())
+        member = spec_of(request.kind).replayer(request, state, self._reports())
         if member not in state.members or not sources.has_archive(state, read_policy(state.config.document)):
             return None
         answer = self._cluster.ask(member, SearchArchive(), SEARCH_LIMIT_S)
@@ -259,9 +261,9 @@ class RequestHandler:
         problem = f"{member} has not searched the archive in time; it searches again before its promotion"
         return ArchiveEnd(problems=(problem,))
 
-    def _prospect(self, wish: requests.Request, archive: ArchiveEnd | None) -> Prospect | None:
+    def _prospect(self, request: requests.Request, archive: ArchiveEnd | None) -> Prospect | None:
         """Estimate the data that a failover may lose. Retry briefly, because a busy PostgreSQL can miss one poll."""
-        if (failover := spec_of(wish.kind).forced_failover(wish)) is None:
+        if (failover := spec_of(request.kind).forced_failover(request)) is None:
             return None
         until_s = time.monotonic() + POSITION_LIMIT_S
         while (state := self._replica.view().state).initialised:

@@ -120,12 +120,12 @@ def look(directory: Path, data: Data) -> SurvivorCopy:
 
 
 def _survivor(log: Copy, state: ClusterState, data: Data) -> SurvivorCopy:
-    held = state.appointment
+    appointment = state.appointment
     return SurvivorCopy(
         FORMAT,
         log,
-        epoch=held.epoch if held is not None else 0,
-        primary=held.node if held is not None else "",
+        epoch=appointment.epoch if appointment is not None else 0,
+        primary=appointment.node if appointment is not None else "",
         position=state.last_known,
         data=data.incarnation,
         data_timeline=data.timeline,

@@ -94,12 +94,12 @@ class SessionDrain:
     def _stop_in(self, state: ClusterState) -> object:
         """Identify the stop of this server that needs a drain. Return None if there is none."""
         snapshot = self._snapshot
-        if snapshot is None or snapshot.seen.postmaster is None or not _has_marked_connections(snapshot):
+        if snapshot is None or snapshot.observation.postmaster is None or not _has_marked_connections(snapshot):
             return None
         reason = targets.stop_reason(state, snapshot.node, ending=snapshot.report.ending)
         if reason is None and state.primary == snapshot.node:
             reason = targets.hands_over(state)  # a failover that an operator has requested
-        return None if reason is None else (reason, snapshot.seen.postmaster.started)
+        return None if reason is None else (reason, snapshot.observation.postmaster.started)
 
     def _end(self) -> None:
         if self._run is not None:

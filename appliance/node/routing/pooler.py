@@ -153,7 +153,7 @@ class Pooler:
             with suppress(PostgresError, OSError):
                 if wanted is not None and wanted is not NOWHERE:
                     self._finish_transactions(wanted.address, close_backends, hurried)
-        self.look()
+        self.poll()
         if not self.problem:  # otherwise PgBouncer may still be paused
             self._console.drop_timer()
 
@@ -216,7 +216,7 @@ class Pooler:
             if not has_news or self._users is None:  # after a change of destination, skip this: clients are waiting
                 self._read_users()
             self._news.clear()
-            self.look()
+            self.poll()
 
     def _await_news(self, limit_s: float) -> bool:
         """Return whether there is a new destination within this time. The pools are kept up meanwhile."""
@@ -231,7 +231,7 @@ class Pooler:
         with self._lock, suppress(PostgresError):  # the next check reports a PgBouncer that does not answer
             self._upkeep.step(time.monotonic(), self._console.pools(), paused=self.paused)
 
-    def look(self) -> None:
+    def poll(self) -> None:
         """Check PgBouncer and correct what differs; return when that is done."""
         try:
             with self._lock:

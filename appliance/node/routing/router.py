@@ -55,25 +55,25 @@ class Router:
         if self._pooler is not None:
             self._pooler.psql = binaries.directory / "psql"
 
-    def see(self, shown: NodeSnapshot) -> None:
+    def see(self, snapshot: NodeSnapshot) -> None:
         now_s = boottime_s()
-        present = CurrentStatus.at(shown, now_s)
+        status = CurrentStatus.at(snapshot, now_s)
         if vip := self._vips.get("primary"):
-            vip.hold(now_s, targets.primary_address_s(present))
+            vip.hold(now_s, targets.primary_address_s(status))
         if vip := self._vips.get("replica"):
-            vip.hold(now_s, targets.replica_address_s(present, vip.address))
-        self._ending = shown.report.ending
-        self._follow_stops(shown.state)
-        heard = present.heard().items()
+            vip.hold(now_s, targets.replica_address_s(status, vip.address))
+        self._ending = snapshot.report.ending
+        self._follow_stops(snapshot.state)
+        heard = status.heard().items()
         self._heard = tuple(name for name, seen in heard if seen.report.has_pooler)
         if self._pooler is not None:
-            self._pooler.system_identifier = shown.state.system_identifier or None
-            self._pooler.hba = shown.policy.hba_of(in_recovery=False)
-            if self._pooler.paused and targets.primary_progresses(present):
+            self._pooler.system_identifier = snapshot.state.system_identifier or None
+            self._pooler.hba = snapshot.policy.hba_of(in_recovery=False)
+            if self._pooler.paused and targets.primary_progresses(status):
                 self._pooler.note_progress()
-            cut_off = targets.is_cut_off(present, now_s - self._began_s)
+            cut_off = targets.is_cut_off(status, now_s - self._began_s)
             self._pooler.follow(
-                targets.NOWHERE if cut_off else targets.destination(present), targets.settings_version(present)
+                targets.NOWHERE if cut_off else targets.destination(status), targets.settings_version(status)
             )
         self._log_changes(now_s)
 
@@ -131,15 +131,15 @@ class Router:
 
     def drained(self, state: ClusterState) -> bool:
         """Return whether PostgreSQL may stop. A primary first waits, with a timeout, for all PgBouncers to pause."""
-        section, held = self._config.pgbouncer, state.appointment
-        if held is None or state.primary != self._config.name:
+        section, appointment = self._config.pgbouncer, state.appointment
+        if appointment is None or state.primary != self._config.name:
             return True
         epoch, restarting = targets.hands_over(state), targets.restarting(state)
         if epoch is None and not restarting:
             if targets.fails_over(state) or not (self._ending or targets.demotes(state)):
                 return True
-            epoch = held.epoch
-        message = PauseForRestart(held.epoch, restarting) if epoch is None else PausePooler(epoch)
+            epoch = appointment.epoch
+        message = PauseForRestart(appointment.epoch, restarting) if epoch is None else PausePooler(epoch)
         if message != self._draining[0]:
             order = encode(message)
             limit_s = PAUSE_TAKES_S + targets.drain_timeout_s(state, section)

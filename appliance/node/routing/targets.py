@@ -30,42 +30,42 @@ NOWHERE = Destination(0, "")
 """Clients should try another host."""
 
 
-def primary_address_s(present: CurrentStatus) -> float:
+def primary_address_s(status: CurrentStatus) -> float:
     """Return for how many seconds this node may hold the primary's address: until another could be elected."""
-    if not present.writable:
+    if not status.writable:
         return 0.0
-    policy, shown, left_s = present.policy, present.published, present.lease_left_s
-    if present.state.pause is not None or not left_s:  # R17: no election is held
+    policy, snapshot, left_s = status.policy, status.snapshot, status.lease_left_s
+    if status.state.pause is not None or not left_s:  # R17: no election is held
         return policy.ttl_s
     guarded_s = left_s - policy.guard_margin_s
-    if policy.fencing == "lease" or shown.report.restarting or shown.seen.vouched_by:
+    if policy.fencing == "lease" or snapshot.report.restarting or snapshot.observation.vouched_by:
         return guarded_s
     # R9: an election does not wait for the lease.
     return min(guarded_s, policy.failure_timeout_s - (policy.lease_s - left_s))
 
 
-def replica_address_s(present: CurrentStatus, address: str) -> float:
+def replica_address_s(status: CurrentStatus, address: str) -> float:
     """Return for how many seconds this node may hold the read address: until it could count as unreachable."""
-    if present.contact_s is None or reader(present, address) != present.me:
+    if status.contact_s is None or reader(status, address) != status.me:
         return 0.0
-    return present.policy.failure_timeout_s - present.contact_s if present.standby or present.writable else 0.0
+    return status.policy.failure_timeout_s - status.contact_s if status.standby or status.writable else 0.0
 
 
-def reader(present: CurrentStatus, address: str) -> str | None:
+def reader(status: CurrentStatus, address: str) -> str | None:
     """Choose the member for the read address: a standby, or the primary if there is none.
 
     The standby that has the address keeps it, because moving it breaks connections. It loses the address when its
     data are stale, and gets it back only well below that limit.
     """
-    state = present.state
+    state = status.state
     ranked = [
         (address not in seen.report.addresses, not seen.report.streaming, name)
-        for name, seen in present.heard().items()
+        for name, seen in status.heard().items()
         if name != state.primary
         and seen.report.in_recovery
         and not seen.report.ending
         and state.members[name].serves_reads
-        and present.staleness_s(name) <= LAG_LIMIT_S / (1 if address in seen.report.addresses else 2)
+        and status.staleness_s(name) <= LAG_LIMIT_S / (1 if address in seen.report.addresses else 2)
     ]
     return min(ranked)[-1] if ranked else state.primary
 
@@ -116,36 +116,43 @@ def stop_reason(state: ClusterState, member: str, *, ending: bool) -> object:
     return reason or ("shutdown" if ending else None)
 
 
-def destination(present: CurrentStatus) -> Destination | None:
+def destination(status: CurrentStatus) -> Destination | None:
     """Return the primary once its connection gate is open (R5a): PgBouncer would pass a rejection on to clients."""
-    state, held = present.state, present.state.appointment
-    if held is None or not held.opened or state.lease is not LeaseStatus.HELD or hands_over(state) == held.epoch:
+    state, appointment = status.state, status.state.appointment
+    if (
+        appointment is None
+        or not appointment.opened
+        or state.lease is not LeaseStatus.HELD
+        or hands_over(state) == appointment.epoch
+    ):
         return None
-    seen = present.heard().get(held.node)
-    if seen is None or seen.report.in_recovery is not False or seen.report.timeline != held.timeline:
+    seen = status.heard().get(appointment.node)
+    if seen is None or seen.report.in_recovery is not False or seen.report.timeline != appointment.timeline:
         return None
     if seen.report.gate:
         return None
     module = seen.report.session_module
-    sessions = None if module is None else sessions_offered(present, module)
-    return Destination(held.epoch, state.members[held.node].postgres, seen.report.refuses_writes, sessions)
+    sessions = None if module is None else sessions_offered(status, module)
+    return Destination(
+        appointment.epoch, state.members[appointment.node].postgres, seen.report.refuses_writes, sessions
+    )
 
 
-def sessions_offered(present: CurrentStatus, module: SessionModuleSeen) -> Sessions:
+def sessions_offered(status: CurrentStatus, module: SessionModuleSeen) -> Sessions:
     """Describe a server to a pooler."""
-    return Sessions(marker_mode(present.policy.pooled_sessions), has_module=module.pins)
+    return Sessions(marker_mode(status.policy.pooled_sessions), has_module=module.pins)
 
 
-def primary_progresses(present: CurrentStatus) -> bool:
+def primary_progresses(status: CurrentStatus) -> bool:
     """Return whether the shutdown, start or promotion of the primary makes progress."""
-    seen = present.heard().get(present.state.primary or "")
+    seen = status.heard().get(status.state.primary or "")
     activity = seen.report.activity if seen is not None else None
     return activity is not None and activity.work is not Work.CHECKPOINT and progresses(activity)
 
 
-def settings_version(present: CurrentStatus) -> str:
+def settings_version(status: CurrentStatus) -> str:
     """Return a value that changes whenever the primary restarts or reloads; empty if that is unknown."""
-    seen = present.heard().get(present.state.primary or "")
+    seen = status.heard().get(status.state.primary or "")
     return "" if seen is None else f"{seen.report.postmaster_start} {seen.report.conf_load_time}"
 
 
@@ -156,12 +163,12 @@ def drain_timeout_s(state: ClusterState, section: PgbouncerSection | None) -> fl
     return policy_in_force(state).drain_timeout_s
 
 
-def is_cut_off(present: CurrentStatus, uptime_s: float) -> bool:
+def is_cut_off(status: CurrentStatus, uptime_s: float) -> bool:
     """Return whether this node has been partitioned for so long that another member may be primary.
 
     It is not if it has a reason to rule that out: it is writable, failsafe mode applies (R16), or the cluster is paused
     (R17).
     """
-    silent_s = uptime_s if present.contact_s is None else present.contact_s
-    stays = present.writable or present.state.pause is not None or bool(present.published.seen.promised_left_s)
-    return silent_s > present.policy.ttl_s and not stays
+    silent_s = uptime_s if status.contact_s is None else status.contact_s
+    stays = status.writable or status.state.pause is not None or bool(status.snapshot.observation.promised_left_s)
+    return silent_s > status.policy.ttl_s and not stays

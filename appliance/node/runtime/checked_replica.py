@@ -185,8 +185,8 @@ class CheckedReplica(Replica[ClusterState]):
 
 def _has_lease_to_lose(state: ClusterState) -> bool:
     """Return whether a primary serves clients and is meant to stay. A change of primary is never delayed."""
-    held = state.appointment
-    if held is None or not held.opened or state.lease is not LeaseStatus.HELD:
+    appointment = state.appointment
+    if appointment is None or not appointment.opened or state.lease is not LeaseStatus.HELD:
         return False
     return state.election is None and state.running_operation() is None
 

@@ -33,8 +33,8 @@ def writable_age_s(state: ClusterState, policy: Policy, reports: Mapping[str, Re
     return age_s if age_s <= policy.failure_timeout_s else None
 
 
-def known_reports(shown: NodeSnapshot) -> Mapping[str, ReportSeen]:
+def known_reports(snapshot: NodeSnapshot) -> Mapping[str, ReportSeen]:
     """Add this node's own report while its primary needs no quorum, because no Raft leader may be forwarding it."""
-    if shown.seen.vouched_by is None and shown.state.pause is None:
-        return shown.reports
-    return {**shown.reports, shown.node: ReportSeen(shown.report, 0.0)}
+    if snapshot.observation.vouched_by is None and snapshot.state.pause is None:
+        return snapshot.reports
+    return {**snapshot.reports, snapshot.node: ReportSeen(snapshot.report, 0.0)}

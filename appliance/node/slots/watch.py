@@ -104,15 +104,15 @@ class LogicalWatch:
             found["synchronized_standby_slots"] = ",".join(listed)
         return found if policy.citus is None else found | output_plugins(given, self._running)
 
-    def _undeclared(self, state: ClusterState, policy: Policy, seen: Observation) -> frozenset[str]:
+    def _undeclared(self, state: ClusterState, policy: Policy, observation: Observation) -> frozenset[str]:
         """Mark the declared physical slots, and return the slots that only have the name of a formerly declared one."""
-        assert seen.instance is not None
-        others = seen.instance.slots - {*policy.slots, *policy.logical.declared}
+        assert observation.instance is not None
+        others = observation.instance.slots - {*policy.slots, *policy.logical.declared}
         others -= set(map(slot_name, (*state.members, *state.removed)))
         former = others and others & former_slots(state)
-        if may_hang(seen.storage):
+        if may_hang(observation.storage):
             return former
-        for name in seen.instance.slots.intersection(policy.slots):
+        for name in observation.instance.slots.intersection(policy.slots):
             with suppress(OSError):  # without the mark, the slot is never dropped
                 (slot_directory(self._data_dir, name) / _DECLARED_FILE).touch(0o600, exist_ok=False)
         return frozenset(
@@ -134,31 +134,33 @@ class LogicalWatch:
         self,
         state: ClusterState,
         policy: Policy,
-        seen: Observation,
+        observation: Observation,
         answer: ServerStatus | None,
         reports: Mapping[str, ReportSeen],
     ) -> LogicalSeen:
-        if seen.postmaster is None or (answer is not None and answer.in_recovery):
+        if observation.postmaster is None or (answer is not None and answer.in_recovery):
             self._pinned, self._prepared, self._skipped_to_lsn, self._chosen = False, False, 0, ()
-        if seen.postmaster is None:
+        if observation.postmaster is None:
             self._answer, self._version, self._running = None, self._installed, 0
         self._consumer_wait_s = _UPGRADE_WAIT_S if state.frozen else CONSUMER_WAIT_S
         self._copies = proof.last_with_copies(state, self._copies, reports)
-        fetch = self._watch_fetch(state, seen, reports)
+        fetch = self._watch_fetch(state, observation, reports)
         known = LogicalSeen(skipped_to_lsn=self._skipped_to_lsn, standby_decodes=self._major >= STANDBY_DECODING)
-        if answer is None or seen.instance is None:
+        if answer is None or observation.instance is None:
             return replace(known, fetch=fetch, fetch_s=boottime_s() - self._fetch_s)
         self._answer = answer
         self._version = self._running = answer.server_version
         holds_back = hold_back.applies(state, policy, self._version)
         if holds_back and not answer.in_recovery:
-            self._choose(state, seen)
+            self._choose(state, observation)
         logical = [slot for slot in answer.slots if not slot.physical]
         unpinned = self._unpinned(state, answer)
         return replace(
             known,
-            new=frozenset(s.name for s in logical if not may_hang(seen.storage) and self._is_new(state, policy, s)),
-            undeclared=self._undeclared(state, policy, seen),
+            new=frozenset(
+                s.name for s in logical if not may_hang(observation.storage) and self._is_new(state, policy, s)
+            ),
+            undeclared=self._undeclared(state, policy, observation),
             unpinned=unpinned,
             catalog_xmin=proof.oldest_needed(self._copies, answer.transactions) if unpinned else 0,
             holds_back=holds_back,
@@ -183,9 +185,9 @@ class LogicalWatch:
         self._pinned = True
         self._monitor.send_feedback(action.names, action.catalog_xmin)
 
-    def _choose(self, state: ClusterState, seen: Observation) -> None:
-        assert seen.instance is not None
-        senders, now_s, due_lsn = seen.instance.senders, boottime_s(), 0
+    def _choose(self, state: ClusterState, observation: Observation) -> None:
+        assert observation.instance is not None
+        senders, now_s, due_lsn = observation.instance.senders, boottime_s(), 0
         furthest = hold_back.choose(state, (), senders, 0)
         reached_lsn = min((s.flushed_lsn for s in senders if s.member in furthest), default=0)
         if now_s - self._ahead[0] >= hold_back.SWAP_S:
@@ -219,10 +221,12 @@ class LogicalWatch:
             timer.daemon = True
             timer.start()
 
-    def _watch_fetch(self, state: ClusterState, seen: Observation, reports: Mapping[str, ReportSeen]) -> Fetch | None:
+    def _watch_fetch(
+        self, state: ClusterState, observation: Observation, reports: Mapping[str, ReportSeen]
+    ) -> Fetch | None:
         """Offer one fetch for each start of a standby."""
-        directory, now_s = seen.directory, boottime_s()
-        runs = seen.postmaster is not None or bool(directory.stray_pid)
+        directory, now_s = observation.directory, boottime_s()
+        runs = observation.postmaster is not None or bool(directory.stray_pid)
         stale = self._fetch is not None and now_s - self._fetching_s > _FETCH_HOLDS_S
         if runs or stale or self._fetch_for != (directory.incarnation, state.epoch):
             if self._fetch is not None:
@@ -231,12 +235,12 @@ class LogicalWatch:
                 self.fetch_errors = dict.fromkeys(late, "PostgreSQL had to start before the files were fetched")
             self._fetch, self._tried, self._fetch_for = None, False, (directory.incarnation, state.epoch)
         usable = directory.kind is DirectoryKind.CLUSTER and directory.incarnation and not directory.problem
-        if runs or self._tried or not usable or not state.logical_slots.kept or may_hang(seen.storage):
+        if runs or self._tried or not usable or not state.logical_slots.kept or may_hang(observation.storage):
             return None
         if self._fetch is not None:
             self._fetching_s = now_s if self._fetch.thread.is_alive() else self._fetching_s
             return Fetch.RUNNING if self._fetch.thread.is_alive() else Fetch.FETCHED
-        self.site = other_site(state, seen.linked)
+        self.site = other_site(state, observation.linked)
         self._sources = self._find_sources(state, reports)
         return Fetch.DUE if self._sources and is_enabled(state) and keeps_copies(state, self._me, self._major) else None
 

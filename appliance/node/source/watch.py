@@ -68,22 +68,22 @@ class SourceWatch:
         self,
         state: ClusterState,
         policy: Policy,
-        seen: Observation,
+        observation: Observation,
         reports: Mapping[str, ReportSeen],
         segment_bytes: int,
         archive_command: str,
     ) -> SourceSeen:
-        standby, leads = state.standby, state.standby_leader == seen.me.name
-        self._choose_login(state, seen)
+        standby, leads = state.standby, state.standby_leader == observation.me.name
+        self._choose_login(state, observation)
         if not leads:
             self.address, self.alerts, self._key, self._result, self._problem = "", (), None, None, ""
             self._archive_delivers = None
         if (source := standby and (standby.source.addresses, standby.source.restore_command)) != self._drain_source:
             self._drain, self._drain_source, self._archive_delivers = Drain(), source, None
-        if standby is None or seen.me.role is NodeRole.WITNESS:
+        if standby is None or observation.me.role is NodeRole.WITNESS:
             return NO_SOURCE
         if not self.login.linked:
-            self._refresh_passwords(seen)
+            self._refresh_passwords(observation)
         may_rewind = bool(self.login.rewind_user) or state.last_primary is not None
         if not leads:
             leader = primary_report(state, reports)
@@ -91,24 +91,30 @@ class SourceWatch:
                 self._drain = Drain(leader.source)
             self.alerts = self._alerts()
             ready = standby.adopted and leader is not None and not leader.wants_rebuild
-            astray = self._is_astray(state, seen, leader.source if leader is not None else None)
+            astray = self._is_astray(state, observation, leader.source if leader is not None else None)
             return SourceSeen(may_copy=ready, may_rewind=may_rewind, astray=astray)
-        if not self._surveyed and seen.instance is not None and seen.instance.streaming:
-            self.address = seen.instance.upstream  # chosen before the node process restarted
-        asked = self._question(state, standby, seen, segment_bytes)
+        if not self._surveyed and observation.instance is not None and observation.instance.streaming:
+            self.address = observation.instance.upstream  # chosen before the node process restarted
+        asked = self._question(state, standby, observation, segment_bytes)
         own_timeline = asked.own.timeline if asked.own is not None else 0
-        self._collect((state.config.version, state.epoch, standby, asked.known, own_timeline, asked.streaming), seen)
+        self._collect(
+            (state.config.version, state.epoch, standby, asked.known, own_timeline, asked.streaming), observation
+        )
         if self._running is None and boottime_s() >= self._due_s:
-            end = standby.end if standby.last_primary == seen.me.name and policy.archives and archive_command else None
+            end = (
+                standby.end
+                if standby.last_primary == observation.me.name and policy.archives and archive_command
+                else None
+            )
             self._start(asked, archive_command, end)
-        found = self._derive(state, standby, seen, reports, asked)
+        found = self._derive(state, standby, observation, reports, asked)
         self.alerts = self._alerts()
-        return replace(found, may_rewind=may_rewind, astray=self._is_astray(state, seen, found.report))
+        return replace(found, may_rewind=may_rewind, astray=self._is_astray(state, observation, found.report))
 
-    def _choose_login(self, state: ClusterState, seen: Observation) -> None:
+    def _choose_login(self, state: ClusterState, observation: Observation) -> None:
         link = link_of(state, LinkKind.SITE)
         pem = link.card.authorities.pem if link is not None and link.card is not None else ""
-        if pem == self._peer_authorities or may_hang(seen.storage):
+        if pem == self._peer_authorities or may_hang(observation.storage):
             return
         self.login, self._login_problem = (linked_login if pem else login_of)(self._config, self.login.major), ""
         with suppress(OSError):  # tried again by the next observation, and libpq reports the missing file
@@ -116,21 +122,21 @@ class SourceWatch:
                 write_if_changed(self._config.state_dir / LINK_CA, pem)
             self._peer_authorities = pem
 
-    def _is_astray(self, state: ClusterState, seen: Observation, source: SourceReport | None) -> bool:
+    def _is_astray(self, state: ClusterState, observation: Observation, source: SourceReport | None) -> bool:
         """Only a primary proves that no higher timeline exists. Wait until its answer is newer than the file."""
-        held, instance, now_s = state.appointment, seen.instance, boottime_s()
-        waits = instance is not None and not instance.streaming and not may_hang(seen.storage)
+        appointment, instance, now_s = state.appointment, observation.instance, boottime_s()
+        waits = instance is not None and not instance.streaming and not may_hang(observation.storage)
         proven = source is not None and source.current and source.writable
         try:
             wal_dir = self._config.postgresql.data_dir / "pg_wal"
-            astray = bool(held and waits and proven and real_histories(wal_dir, held.timeline))
+            astray = bool(appointment and waits and proven and real_histories(wal_dir, appointment.timeline))
         except OSError:
             astray = False
         self._astray_since_s = min(self._astray_since_s, now_s) if astray else math.inf
         return now_s - self._astray_since_s >= _ASTRAY_S
 
-    def _refresh_passwords(self, seen: Observation) -> None:
-        if boottime_s() < self._passwords_s or may_hang(seen.storage):
+    def _refresh_passwords(self, observation: Observation) -> None:
+        if boottime_s() < self._passwords_s or may_hang(observation.storage):
             return
         self._passwords_s, self._login_problem = boottime_s() + _EVERY_S, ""
         try:
@@ -139,18 +145,23 @@ class SourceWatch:
             self._login_problem = str(error)
 
     def _question(
-        self, state: ClusterState, standby: StandbyCluster, seen: Observation, segment_bytes: int
+        self, state: ClusterState, standby: StandbyCluster, observation: Observation, segment_bytes: int
     ) -> Question:
-        held, instance, directory = state.appointment, seen.instance, seen.directory
-        assert held is not None
-        steps = descent(state.timelines, held.timeline, state.timelines[0].number)[::-1]
+        appointment, instance, directory = state.appointment, observation.instance, observation.directory
+        assert appointment is not None
+        steps = descent(state.timelines, appointment.timeline, state.timelines[0].number)[::-1]
         history = tuple(TimelineSwitch(step.parent, step.switch_lsn or 0) for step in steps)
         own = (
             Position(instance.timeline, instance.replayed_lsn)
             if instance is not None and instance.in_recovery
             else None
         )
-        if own is None and same_cluster(state, seen) and directory.incarnation and not promoted_by_hand(state, seen):
+        if (
+            own is None
+            and same_cluster(state, observation)
+            and directory.incarnation
+            and not promoted_by_hand(state, observation)
+        ):
             own = Position(directory.timeline, max(directory.checkpoint_lsn, directory.min_recovery_lsn))
         return Question(
             source=with_feedback(state, standby.source),
@@ -158,9 +169,9 @@ class SourceWatch:
             system_identifier=state.system_identifier,
             data_dir=self._config.postgresql.data_dir,
             segment_bytes=segment_bytes,
-            known=Server("", held.timeline, history),
+            known=Server("", appointment.timeline, history),
             adopted=standby.adopted,
-            own=None if seen.me.name in state.reclone or not directory.incarnation else own,
+            own=None if observation.me.name in state.reclone or not directory.incarnation else own,
             written_here=frozenset(timeline.number for timeline in state.timelines if timeline.node),
             current=self.address,
             streaming=instance is not None and instance.streaming,
@@ -171,7 +182,7 @@ class SourceWatch:
             checks_archive=boottime_s() >= self._archive_s,
         )
 
-    def _collect(self, key: object, seen: Observation) -> None:
+    def _collect(self, key: object, observation: Observation) -> None:
         if key != self._key:
             self._key, self._result, self._due_s = key, None, 0.0
         if self._running is None or not self._running[1].done():
@@ -181,7 +192,7 @@ class SourceWatch:
             return
         self._result = result = future.result()
         self._surveyed = True
-        self._problem, instance, server = result.problem, seen.instance, result.server
+        self._problem, instance, server = result.problem, observation.instance, result.server
         self._lag_bytes = max(0, server.lsn - instance.lsn) if server and server.lsn and instance else None
         receives = instance is not None and (instance.streaming or (instance.restoring and not result.problem))
         self._due_s = boottime_s() + (_EVERY_S if receives and not self._draining else _WAITING_EVERY_S)
@@ -208,7 +219,7 @@ class SourceWatch:
         self,
         state: ClusterState,
         standby: StandbyCluster,
-        seen: Observation,
+        observation: Observation,
         reports: Mapping[str, ReportSeen],
         asked: Question,
     ) -> SourceSeen:
@@ -223,10 +234,10 @@ class SourceWatch:
         self._draining = draining = standby.stage is StandbyStage.DRAINING
         if draining and adopt is None and result is not None:
             adopt = _own_history(state, asked)
-        self._drain.observe(result, seen.instance, boottime_s(), draining=draining)
+        self._drain.observe(result, observation.instance, boottime_s(), draining=draining)
         report = SourceReport(self.address, server.writable if server else None, current)
-        report = self._drain.amend(report, seen.instance, boottime_s(), linked=state.site is not None)
-        if adopt is not None or needs_rebuild(state, seen) is not None:
+        report = self._drain.amend(report, observation.instance, boottime_s(), linked=state.site is not None)
+        if adopt is not None or needs_rebuild(state, observation) is not None:
             report = replace(report, drained=False, stalled=False)
         self._archive_delivers = report.archive_delivers
         removed = result is not None and result.wal_removed and current

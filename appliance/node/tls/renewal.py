@@ -108,7 +108,7 @@ class Renewal:
     def alive(self) -> bool:
         return self._thread.is_alive()
 
-    def look(self) -> None:
+    def poll(self) -> None:
         not_renewed = self._renew_if_due()
         seen = judged(self._status(), not_renewed, self._unnamed(), self._unserved())
         issuer, trusts = certificates.authorities(self._section)
@@ -142,7 +142,7 @@ class Renewal:
 
     def _run(self) -> None:
         while not self._stop.is_set():
-            self.look()
+            self.poll()
             self._stop.wait(LOOK_S)
 
     def _renew_if_due(self) -> str:

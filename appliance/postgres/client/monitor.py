@@ -106,7 +106,7 @@ class Monitor:
             self._slow_login.abandon()
             self._target |= target
 
-    def look(self, limit_s: float) -> ServerStatus | None:
+    def poll(self, limit_s: float) -> ServerStatus | None:
         """Run the status query. Return None on a timeout or an error; PostgreSQL may or may not be running then."""
         self.refusal, self.backend_pid = "", 0
         until_s = time.monotonic() + limit_s

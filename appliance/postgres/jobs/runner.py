@@ -134,7 +134,7 @@ class Job:
         """Call this once the result is processed, so that no later node process finds it again."""
         _remove_record(self._directory)
 
-    def look(self) -> JobStatus:
+    def poll(self) -> JobStatus:
         code = self._process.poll()
         record = read_told(self._directory / TOLD_FILE)
         if code is None:
@@ -172,7 +172,7 @@ class Job:
     def fileno(self) -> int | None:
         """Return a descriptor that is readable once the job has exited.
 
-        None if the exit was already observed, or if it can be detected only by calling `look`.
+        None if the exit was already observed, or if it can be detected only by calling `poll`.
         """
         return self._exit_descriptor
 

@@ -208,7 +208,7 @@ class Member:
         return self.sql(statement, *parameters)[0][0]
 
     def seen(self) -> ServerStatus:
-        seen = self.monitor.look(2)
+        seen = self.monitor.poll(2)
         assert seen is not None, f"{self.name}: no answer\n{self.log()[-3000:]}"
         return seen
 
@@ -217,7 +217,7 @@ class Member:
         until_s, wake_s = time.monotonic() + limit_s, time.monotonic() + 2
         seen = None
         while time.monotonic() < until_s:
-            seen = self.monitor.look(1)
+            seen = self.monitor.poll(1)
             if seen is not None and claim(seen):
                 return seen
             if time.monotonic() > wake_s:
@@ -247,7 +247,7 @@ class Member:
 
 def ended(job: Job, limit_s: float = 60) -> JobStatus:
     until_s = time.monotonic() + limit_s
-    while (seen := job.look()).running:
+    while (seen := job.poll()).running:
         assert time.monotonic() < until_s, seen
         time.sleep(0.02)
     return seen

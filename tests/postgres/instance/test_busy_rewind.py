@@ -128,7 +128,7 @@ def test_a_rewind_that_is_killed_in_its_crash_recovery_can_run_again(pair):
     old.crash()
     with held_up_at(old.data_dir / "pg_logical/replorigin_checkpoint", old):
         job = old.job(spec(old, new))
-        wait_for(lambda: job.look().phase == "crash recovery" and (old.data_dir / "postmaster.pid").exists())
+        wait_for(lambda: job.poll().phase == "crash recovery" and (old.data_dir / "postmaster.pid").exists())
         job.kill()
     assert not rewind_mark(old.data_dir).exists()
     job = old.rewind(new, 3)

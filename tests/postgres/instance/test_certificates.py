@@ -165,9 +165,9 @@ def test_a_server_with_the_certificate_of_another_host_is_refused(secured, autho
 def test_a_new_certificate_is_loaded_by_a_reload_and_who_is_connected_stays(secured, authority):
     primary = secured.primary
     node = observed(primary)
-    assert node.look().settings_changed, "what PostgreSQL has loaded is not known at first"
+    assert node.poll().settings_changed, "what PostgreSQL has loaded is not known at first"
     node.local.files.apply_settings(STATE, Policy(), "")
-    assert not node.look().settings_changed
+    assert not node.poll().settings_changed
     verified = "verify-full" if psycopg.pq.version() >= 150000 else "verify-ca"
     connection = connect(primary, REWIND_ROLE, sslmode=verified, sslrootcert=primary.certificate.ca)
     began, pid = primary.value("SELECT pg_postmaster_start_time()"), connection.info.backend_pid
@@ -175,10 +175,10 @@ def test_a_new_certificate_is_loaded_by_a_reload_and_who_is_connected_stays(secu
     successor = authority.new_authority()
     authority.trust(authority.authority, successor)
     authority.member("pg1", authority=successor, hosts=["renewed.example"])
-    assert node.look().settings_changed
+    assert node.poll().settings_changed
     node.local.files.apply_settings(STATE, Policy(), "")
     primary.until(lambda seen: names_shown_by(primary) == ["renewed.example"])
-    assert not node.look().settings_changed
+    assert not node.poll().settings_changed
     assert connection.execute("SELECT pg_backend_pid()").fetchone() == (pid,)
     assert primary.value("SELECT pg_postmaster_start_time()") == began
     connection.close()
@@ -190,12 +190,12 @@ def test_files_that_do_not_fit_leave_the_last_certificate_in_use(secured, author
     loaded(primary, node)
     authority.member("pg2", hosts=["renewed.example"])
     authority.tls("pg2").cert.rename(primary.certificate.cert)
-    assert node.look().settings_changed
+    assert node.poll().settings_changed
     node.local.files.apply_settings(STATE, Policy(), "")
     primary.until(lambda seen: "SSL configuration was not reloaded" in primary.log())
     assert "localhost" in names_shown_by(primary)
     authority.tls("pg2").key.rename(primary.certificate.key)
-    assert node.look().settings_changed
+    assert node.poll().settings_changed
     node.local.files.apply_settings(STATE, Policy(), "")
     primary.until(lambda seen: names_shown_by(primary) == ["renewed.example"])
 
@@ -208,10 +208,10 @@ def test_a_key_that_others_may_read_is_said_once_and_loaded_when_its_mode_is_men
     primary.certificate.key.chmod(0o640)
     with pytest.raises(ValueError, match="has mode 0640, which PostgreSQL refuses; make it 0600"):
         node.local.files.apply_settings(STATE, Policy(), "")
-    assert not node.look().settings_changed, "other settings must not wait for it"
+    assert not node.poll().settings_changed, "other settings must not wait for it"
     assert "localhost" in names_shown_by(primary)
     primary.certificate.key.chmod(0o600)
-    assert node.look().settings_changed
+    assert node.poll().settings_changed
     node.local.files.apply_settings(STATE, Policy(), "")
     primary.until(lambda seen: names_shown_by(primary) == ["renewed.example"])
 
@@ -253,12 +253,12 @@ def observed(primary):
     status = GuardStatus(
         1, 1, True, Postmaster(primary.process.pid, 0.0, primary.data_dir), False, None, None, None, None
     )
-    return SimpleNamespace(local=local, look=lambda: observer.look(STATE, Policy(), status, Notes(), None, None, {}))
+    return SimpleNamespace(local=local, look=lambda: observer.poll(STATE, Policy(), status, Notes(), None, None, {}))
 
 
 def loaded(primary, node):
     """Apply its settings, and wait until PostgreSQL has read them."""
-    node.look()
+    node.poll()
     before = primary.seen().conf_load_time
     node.local.files.apply_settings(STATE, Policy(), "")
     primary.until(lambda seen: seen.conf_load_time != before)

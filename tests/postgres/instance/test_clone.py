@@ -241,7 +241,7 @@ def test_r12a_the_trial_reads_tablespaces_also_from_a_standby(pair, member, root
 def test_the_space_check_counts_the_wal_that_is_written_during_the_copy(primary, member, small_disk):
     standby = member("pg2", on=small_disk(60 << 20))
     job = standby.job(replace(standby.clone_of(primary), arguments=("--max-rate=512k",)))
-    while (seen := job.look()).running and seen.phase in {"starting", "estimating the size"}:
+    while (seen := job.poll()).running and seen.phase in {"starting", "estimating the size"}:
         primary.sql("SELECT pg_logical_emit_message(true, 'load', repeat('x', 2000000))")
         time.sleep(0.1)
     assert "MiB of WAL meanwhile" in ended(job).error
@@ -250,7 +250,7 @@ def test_the_space_check_counts_the_wal_that_is_written_during_the_copy(primary,
 def filled_during_the_copy(standby, primary, small_disk):
     job = standby.job(replace(standby.clone_of(primary), arguments=("--max-rate=4M",)))
     while not any(file.stat().st_size == 16 << 20 for file in new_copy(standby.data_dir).glob("pg_wal/0*")):
-        assert job.look().running
+        assert job.poll().running
         time.sleep(0.005)
     small_disk(4 << 20)
     return ended(job)
@@ -313,7 +313,7 @@ def test_a_killed_clone_leaves_the_old_directory_and_no_process(pair, slow_clone
     while not new_copy(standby.data_dir).exists():
         time.sleep(0.005)
     job.kill()
-    seen = job.look()
+    seen = job.poll()
     assert seen.ok is False
     assert job.fileno() is None
     assert Job.kill_leftovers(standby.root / "job") == 0
@@ -341,7 +341,7 @@ def test_progress_is_told_in_bytes(primary, member, slow_clone):
     standby = member("pg2")
     job = slow_clone(standby, primary, kib_per_s=64 << 10)
     told = []
-    while (seen := job.look()).running:
+    while (seen := job.poll()).running:
         told.append(seen)
         time.sleep(0.005)
     assert seen.ok, seen
@@ -368,9 +368,9 @@ def test_a_job_that_removes_the_replaced_directory(primary, member):
     assert standby.clone(primary).ok
     assert standby.clone(primary).ok
     job = standby.job(Discard(standby.data_dir))
-    while job.look().running:
+    while job.poll().running:
         time.sleep(0.01)
-    assert job.look().ok
+    assert job.poll().ok
     assert not replaced(standby.data_dir).exists()
     assert standby.data_dir.exists()
 
@@ -381,7 +381,7 @@ def test_a_clone_waits_for_a_slot_that_the_primary_is_about_to_create(pair, memb
     job = clone.job(clone.clone_of(primary, slot="late"))
     asking = "SELECT FROM pg_stat_activity WHERE application_name = 'pg3' AND query LIKE '%pg_replication_slots'"
     while not primary.sql(asking):
-        assert job.look().running, job.look()
+        assert job.poll().running, job.poll()
         time.sleep(0.02)
 
     primary.sql("SELECT pg_create_physical_replication_slot('late', true)")

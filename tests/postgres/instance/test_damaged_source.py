@@ -58,9 +58,9 @@ def test_a_damaged_page_is_copied_only_on_request(pair, offset, content):
 def test_a_torn_page_that_recovery_replaces_is_no_damage(primary, member, root):
     name, standby = table(primary), member("pg2")
     job = standby.job(replace(standby.clone_of(primary), arguments=("--max-rate=20M",)))
-    while job.look().running:
+    while job.poll().running:
         primary.sql("SELECT FROM public.t WHERE ctid = '(0,1)' FOR UPDATE")
-    assert job.look().ok
+    assert job.poll().ok
     overwrite(standby.data_dir / name, 0, bytes(4096))
     overwrite(standby.data_dir / name, PAGE, bytes(4096))
     with pytest.raises(PostgresError) as raised:

@@ -84,7 +84,7 @@ def test_with_all_connections_taken_looks_go_on_and_the_postmaster_still_answers
         for _ in range(3):
             primary.seen()
         assert try_door(str(primary.data_dir), str(primary.root / f".s.PGSQL.{primary.port}")) == {}
-        seen = Monitor(primary.root, primary.port).look(1)
+        seen = Monitor(primary.root, primary.port).poll(1)
     assert seen is not None, "a new node process comes in as a walsender"
     assert not seen.in_recovery
 

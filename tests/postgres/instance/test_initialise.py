@@ -137,10 +137,10 @@ def test_a_killed_initialisation_leaves_no_process_and_can_be_repeated(member, b
     one = member("pg1")
     spec = Initialise(binaries, one.data_dir, one.credentials)
     job = one.job(spec)
-    while job.look().phase == "starting":
+    while job.poll().phase == "starting":
         pass
     job.kill()
-    seen = job.look()
+    seen = job.poll()
     assert seen.ok is False
     assert "signal 9" in seen.error
     assert Job.kill_leftovers(one.root / "job") == 0

@@ -73,10 +73,10 @@ def test_a_server_that_lets_this_node_in_no_more_says_why_and_one_that_starts_do
     primary.sql("CREATE ROLE another SUPERUSER LOGIN")
     primary.sql("ALTER ROLE postgres NOLOGIN")
     primary.monitor.close()
-    assert primary.monitor.look(1) is None
+    assert primary.monitor.poll(1) is None
     assert 'role "postgres" is not permitted to log in' in primary.monitor.refusal
     primary.stop()
-    assert primary.monitor.look(1) is None
+    assert primary.monitor.poll(1) is None
     assert primary.monitor.refusal == ""
 
 
@@ -109,11 +109,11 @@ def test_a_standby_that_has_been_silent_for_long_says_what_its_log_does(pair):
     standby.until(lambda seen: seen.receiver is None and "password authentication failed" in standby.log())
     troubles = LatentFaults(standby.monitor, standby.root / "log")
     seen = translated(standby.seen())
-    troubles.look(seen, None, 100.0)
+    troubles.poll(seen, None, 100.0)
     assert troubles.words == ""
-    troubles.look(replace(seen, silent_s=60.0), None, 105.0)
+    troubles.poll(replace(seen, silent_s=60.0), None, 105.0)
     assert troubles.words == "", "asked now and then"
-    troubles.look(replace(seen, silent_s=60.0), None, 110.0)
+    troubles.poll(replace(seen, silent_s=60.0), None, 110.0)
     assert "password authentication failed" in troubles.words
 
 

@@ -96,12 +96,12 @@ def test_a_hung_server_costs_the_limit_and_no_more(primary, hung, speed):
     os.kill(pid, signal.SIGSTOP)
     try:
         began_s = time.monotonic()
-        assert primary.monitor.look(0.3) is None
+        assert primary.monitor.poll(0.3) is None
         took_s = time.monotonic() - began_s
         assert took_s > 0.2
         speed("poll of a hung server", took_s, 0.5)
         if hung == "backend":  # the hung connection is given up: the next look has a new one
-            assert primary.monitor.look(1) is not None
+            assert primary.monitor.poll(1) is not None
         with pytest.raises(PostgresUnreachable, match="timed out waiting for a response"):
             Monitor(primary.root, primary.port).execute("SELECT pg_sleep(9)", limit_s=0.2)
     finally:
@@ -123,12 +123,12 @@ def test_where_all_connections_are_taken_there_is_one_that_applications_cannot_t
             take_all(primary, taken)
         late = Monitor(primary.root, primary.port)
         for _ in range(2):
-            seen = late.look(2)
+            seen = late.poll(2)
             assert seen is not None
             assert not seen.in_recovery
             assert seen.walsenders == (), "its own is nobody's standby"
         late.create_slot("appliance_pg9")
-        assert {slot.name for slot in late.look(2).slots} >= {"appliance_pg9"}
+        assert {slot.name for slot in late.poll(2).slots} >= {"appliance_pg9"}
         late.drop_slot("appliance_pg9")
         assert late.execute("SELECT $1 || $2, $1 IS NULL", ["a'b\\c", "$1"]) == [["a'b\\c$1", "f"]]
         late.end_walsenders("nobody")
@@ -137,7 +137,7 @@ def test_where_all_connections_are_taken_there_is_one_that_applications_cannot_t
         assert late.commits_wait() is False
         assert late.checkpoint(limit_s=20)
         while late.checkpointing:
-            late.look(2)
+            late.poll(2)
         assert late.checkpoint_error is None
         late.close()
     finally:
@@ -149,7 +149,7 @@ def test_a_server_that_is_gone_is_unknown_at_once(primary, speed):
     primary.seen()
     primary.crash()
     began_s = time.monotonic()
-    assert primary.monitor.look(600) is None  # waiting for this limit would exceed the timeout of the test
+    assert primary.monitor.poll(600) is None  # waiting for this limit would exceed the timeout of the test
     speed("poll of a stopped server", time.monotonic() - began_s, 0.2)
     with pytest.raises(PostgresUnreachable, match=r"refused|No such file"):
         primary.sql("SELECT 1")
@@ -264,8 +264,8 @@ def test_a_server_whose_logins_outlast_the_limit_is_still_observed(primary):
         assert time.monotonic() < until_s
     monitor.close()
 
-    assert monitor.look(0.5) is None
-    while monitor.look(0.5) is None:
+    assert monitor.poll(0.5) is None
+    while monitor.poll(0.5) is None:
         assert time.monotonic() < until_s
 
     monitor.execute("ALTER SYSTEM RESET pre_auth_delay")

@@ -69,7 +69,7 @@ def observed(primary, probe=None):
     observer = observer_of(ME, local, pending_actions, probe=probe)
 
     def look(state=UNINITIALISED):
-        return observer.look(state, Policy(), guard, Notes(), None, None, {})
+        return observer.poll(state, Policy(), guard, Notes(), None, None, {})
 
     def checkpoint(operation):
         """As the executor begins one."""
@@ -85,7 +85,7 @@ class Probe:
     def __init__(self, stalled_s):
         self.stalled_s, self.patience_s = stalled_s, 0.0
 
-    def look(self, patience_s):
+    def poll(self, patience_s):
         self.patience_s = patience_s
         return StorageSeen(PlaceSeen(stalled_s=self.stalled_s))
 
@@ -94,11 +94,11 @@ def test_files_on_a_disk_that_hangs_are_compared_when_it_answers_again(primary):
     """Reading them would wait with it; until then they may differ."""
     probe = Probe(1.1)
     node = observed(primary, probe)
-    assert node.look().settings_changed
+    assert node.poll().settings_changed
     probe.stalled_s = 0.0
-    assert not node.look().settings_changed
+    assert not node.poll().settings_changed
     probe.stalled_s = 1.1
-    assert not node.look().settings_changed, "what was compared before still holds"
+    assert not node.poll().settings_changed, "what was compared before still holds"
 
 
 def test_slots_that_others_use_up_are_an_error_with_a_remedy_and_not_of_the_look(primary, node):
@@ -107,13 +107,13 @@ def test_slots_that_others_use_up_are_an_error_with_a_remedy_and_not_of_the_look
     with pytest.raises(PostgresError) as found:
         primary.monitor.create_slot("pg2")
     assert plain(found.value.lines).startswith("all replication slots are in use")
-    assert len(node.look().instance.slots) == 32
+    assert len(node.poll().instance.slots) == 32
 
 
 def test_an_order_that_postgresql_does_not_answer_counts_as_time_that_the_disk_was_watched(primary):
     """Else a disk that keeps every order waiting would never count as hung."""
     probe = Probe(0.0)
-    observed(primary, probe).look()
+    observed(primary, probe).poll()
     assert probe.patience_s > LOOK_LIMIT_S + ORDER_LIMIT_S
 
 
@@ -129,7 +129,7 @@ def test_a_stop_that_only_waits_for_a_hung_standby_shows_and_is_clean_if_it_is_c
     receiver = int(standby.value("SELECT pid FROM pg_stat_wal_receiver"))
     os.kill(receiver, signal.SIGSTOP)
     try:
-        assert node.look().shut_down_s is None
+        assert node.poll().shut_down_s is None
         node.pending_actions.stop_s = boottime_s()
         primary.process.send_signal(signal.SIGINT)
         until(node, lambda seen: seen.shut_down_s is not None and seen.shut_down_s > 0.5)
@@ -142,7 +142,7 @@ def test_a_stop_that_only_waits_for_a_hung_standby_shows_and_is_clean_if_it_is_c
 
 def until(node, claim, limit_s=10.0, state=UNINITIALISED):
     until_s = time.monotonic() + limit_s
-    while not claim(seen := node.look(state)):
+    while not claim(seen := node.poll(state)):
         assert time.monotonic() < until_s, seen
         time.sleep(0.02)
     return seen
@@ -151,7 +151,7 @@ def until(node, claim, limit_s=10.0, state=UNINITIALISED):
 def test_a_checkpoint_that_failed_was_not_made_and_another_one_may_be(primary, node):
     with stopped(int(primary.value("SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'"))):
         node.checkpoint("op1")
-        assert node.look().checkpointing
+        assert node.poll().checkpointing
         until(node, lambda seen: primary.sql(TERMINATE) != [])
         seen = until(node, lambda seen: not seen.checkpointing)
     assert seen.checkpointed_operation == ""
@@ -201,9 +201,9 @@ def test_r6_wal_that_cannot_be_read_is_no_vote_and_no_end_of_the_looking(pair):
     present = max(path.name for path in wal_dir.glob("0" * 7 + "1" + "?" * 16))
     unreadable = wal_dir / f"00000002{present[8:]}"
     unreadable.mkdir()
-    assert node.look().instance is None
+    assert node.poll().instance is None
     unreadable.rename(wal_dir / f"{int(present, 16) + 1:024X}")
-    assert node.look().instance is not None
+    assert node.poll().instance is not None
 
     standby.stop()  # the guard of this test says that it runs
     seen = until(node, lambda seen: seen.answer_age_s > SILENT_LIMIT_S, state=INITIALISED)
@@ -216,7 +216,7 @@ def test_r15_a_standby_that_hangs_lacks_no_wal_though_that_of_its_start_is_long_
     standby.settings = replace(standby.settings, parameters={**standby.settings.parameters, "wal_keep_size": "0"})
     standby.reload()
     node = observed(standby)
-    first = node.look(INITIALISED).directory
+    first = node.poll(INITIALISED).directory
     for _ in range(3):
         remove_old_wal(primary)
         standby.caught_up(primary)
@@ -237,7 +237,7 @@ def test_t2_recovery_waits_for_more_only_when_all_local_wal_is_replayed(pair):
     end = primary.seen().flushed_lsn
     standby.until(lambda seen: seen.received_lsn >= end)
     node = observed(standby)
-    seen = node.look().instance
+    seen = node.poll().instance
     assert seen.replayed_lsn < end <= seen.received_lsn == seen.lsn
     assert not seen.replay_waits
     standby.sql("SELECT pg_wal_replay_resume()")
@@ -247,10 +247,10 @@ def test_t2_recovery_waits_for_more_only_when_all_local_wal_is_replayed(pair):
 
 
 def test_settings_that_cannot_be_rendered_are_to_be_applied_which_says_why(primary, node):
-    assert not node.look().settings_changed
+    assert not node.poll().settings_changed
     primary.settings = replace(primary.settings, parameters={"work mem": "1MB"})
 
-    assert node.look(replace(UNINITIALISED, config=Config(1))).settings_changed
+    assert node.poll(replace(UNINITIALISED, config=Config(1))).settings_changed
 
 
 @pytest.mark.parametrize("content", ["garbage\n", "1\t0/"])
@@ -258,4 +258,4 @@ def test_a_history_that_cannot_be_read_is_not_known(primary, node, content):
     (primary.data_dir / "pg_wal" / "00000002.history").write_text(content)
     mine = Appointment(2, "pg1", "", 2, Position(1, 0))
 
-    assert node.look(replace(UNINITIALISED, appointment=mine, lease=LeaseStatus.HELD)).switch == {}
+    assert node.poll(replace(UNINITIALISED, appointment=mine, lease=LeaseStatus.HELD)).switch == {}

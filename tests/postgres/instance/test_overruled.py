@@ -51,12 +51,12 @@ class Node:
         with log_file.open("ab") as log:
             self.one.process = subprocess.Popen(argv, env=env, stdout=log, stderr=log, start_new_session=True)
 
-    def look(self):
-        return self.observer.look(STATE, Policy(), self.status, Notes(), None, None, {})
+    def poll(self):
+        return self.observer.poll(STATE, Policy(), self.status, Notes(), None, None, {})
 
     def round(self):
         """What it took back, or None when there was nothing to do."""
-        return self.local.files.apply_settings(STATE, Policy(), "") if self.look().settings_changed else None
+        return self.local.files.apply_settings(STATE, Policy(), "") if self.poll().settings_changed else None
 
     def rests(self):
         """Until PostgreSQL has loaded all, and a look finds nothing to do."""
@@ -156,15 +156,15 @@ def test_r6_a_source_of_wal_that_somebody_gave_a_detached_standby_shows_and_is_t
     standby.follow(None)
     node = Node(standby)
     node.rests()
-    assert not node.look().instance.other_source
+    assert not node.poll().instance.other_source
     standby.sql(f"ALTER SYSTEM SET {name} = '{value}'")
     somebody_reloads(standby)
-    seen = node.look()
+    seen = node.poll()
     assert seen.instance.other_source
     assert seen.settings_changed
     assert node.round() == (name,)
     standby.until(lambda seen: standby.value(f"SHOW {name}") == "")
-    assert not node.look().instance.other_source
+    assert not node.poll().instance.other_source
 
 
 def test_a_standby_that_pauses_because_its_primary_has_more_shows_what_and_a_start_ends_it(pair):
@@ -173,17 +173,17 @@ def test_a_standby_that_pauses_because_its_primary_has_more_shows_what_and_a_sta
     node = Node(standby)
     standby.sql("SELECT pg_wal_replay_pause()")
     standby.until(lambda seen: seen.replay_paused)
-    assert node.look().instance.too_small == ()
+    assert node.poll().instance.too_small == ()
     standby.sql("SELECT pg_wal_replay_resume()")
     primary.settings = replace(primary.settings, parameters={"max_connections": "130", "max_wal_senders": "40"})
     primary.stop()
     primary.start()
     standby.until(lambda seen: seen.replay_paused)
-    assert node.look().instance.too_small == ("max_connections", "max_wal_senders")
+    assert node.poll().instance.too_small == ("max_connections", "max_wal_senders")
     standby.stop()
     standby.start(standby=True)
     standby.caught_up(primary)
-    assert Node(standby).look().instance.too_small == ()
+    assert Node(standby).poll().instance.too_small == ()
 
 
 def test_a_logical_slot_keeps_wal_level_logical_since_postgresql_would_not_start_otherwise(primary):
@@ -215,7 +215,7 @@ def test_the_directory_of_a_new_tablespace_is_made_where_it_can_be(primary):
     node.local.server.start_standby(STATE, Policy(), "")
     assert primary.process.wait(20) == 1
     node.status = replace(node.status, postmaster=None, last_exit=Exited(primary.process.pid, 1, None, True))
-    assert "Create this directory for the tablespace" in node.look().failed_start.error
+    assert "Create this directory for the tablespace" in node.poll().failed_start.error
     node.local.server.start_standby(STATE, Policy(), "")
     primary.until(lambda seen: seen.in_recovery)
     assert place.is_dir()

@@ -130,7 +130,7 @@ def test_custom_metrics_and_their_named_roles(one):
     metrics = SqlMetrics(
         file, one.root, one.port, lambda: "primary", problems.__setitem__, passwords=lambda: {"keeper": "secret"}
     )
-    metrics.look(1.0)
+    metrics.poll(1.0)
     found = samples(metrics)
     assert (found["usual", "appliance_metrics"], found["named", "keeper"]) == (1, 1)
     assert problems.keys() == {"super", "unknown"}

@@ -221,12 +221,14 @@ def test_the_second_repository_gets_several_segments_at_once_also_from_the_first
     backups = replace(STATE.backups, catalog=catalog)
     backups = replace(backups, second=replace(backups, stanza=STANZA + SECOND_SUFFIX))
     state = replace(STATE, backups=backups, appointment=replace(STATE.appointment, timeline=1))
-    instance = replace(shown.seen.instance, timeline=1, lsn=segment_start(names[-1], SIZE) + 2 * SIZE)
-    shown = replace(shown, state=state, seen=replace(shown.seen, instance=instance))
+    instance = replace(shown.observation.instance, timeline=1, lsn=segment_start(names[-1], SIZE) + 2 * SIZE)
+    shown = replace(shown, state=state, observation=replace(shown.observation, instance=instance))
     together, real = threading.Barrier(4, timeout=30), Repository.push
     monkeypatch.setattr(Repository, "push", lambda *arguments: (together.wait(), real(*arguments)))
     wal_dir = server.data_dir / "pg_wal"
-    mirror = Mirror(SimpleNamespace(shown=shown, config=config, site=site, binaries=server.binaries, wal_dir=wal_dir))
+    mirror = Mirror(
+        SimpleNamespace(snapshot=shown, config=config, site=site, binaries=server.binaries, wal_dir=wal_dir)
+    )
     mirror.push_new()
     assert not mirror.alerts
     assert stored(root / "second") >= set(names)

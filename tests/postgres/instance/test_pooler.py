@@ -35,9 +35,9 @@ class Stepped(Pooler):
     def _work(self):
         pass
 
-    def look(self):
+    def poll(self):
         self._read_users()
-        super().look()
+        super().poll()
 
 
 class Site:
@@ -91,7 +91,7 @@ class Site:
         return ""
 
     def until(self, predicate, what):
-        wait_until(lambda: self.pooler.look() or predicate(), 20, what)
+        wait_until(lambda: self.pooler.poll() or predicate(), 20, what)
 
     def recovers(self):
         self.until(lambda: not (self.pooler.problem or self.refusal() or self.pooler._cache_is_stale), "it serves")
@@ -152,7 +152,7 @@ def test_a_failover_ends_only_the_transactions_on_the_old_primary(site):
     with closing(psycopg.connect(site.dsn())) as busy, psycopg.connect(site.dsn()) as idle:
         busy.execute("SELECT 1")
         site.follow(2, host="127.0.0.2")
-        site.pooler.look()
+        site.pooler.poll()
         with pytest.raises(psycopg.OperationalError):
             busy.execute("SELECT 1")
         site.follow(3)
@@ -188,7 +188,7 @@ def test_the_list_of_users_stays_unless_this_clusters_server_has_answered(site, 
     with psycopg.connect(site.pooler._monitor.conninfo()) if local == "frozen" else nullcontext() as locker:
         if locker:
             locker.execute("LOCK pg_authid")
-        site.pooler.look()
+        site.pooler.poll()
         assert file.read_text() == before
     if local != "absent":
         site.pooler.system_identifier = site.identifier
@@ -197,7 +197,7 @@ def test_the_list_of_users_stays_unless_this_clusters_server_has_answered(site, 
 
 def test_a_damaged_list_of_users_is_written_again(site):
     (site.bouncer.directory / USERS).write_bytes(b'\0\xff"app"\n"other')
-    site.pooler.look()
+    site.pooler.poll()
     site.command("RELOAD")
     site.recovers()
 
@@ -263,7 +263,7 @@ def test_nothing_is_sent_or_logged_while_nothing_changes_even_with_a_database_of
     site.recovers()
     before = site.bouncer.log()
     for _ in range(3):
-        site.pooler.look()
+        site.pooler.poll()
     assert not site.pooler.problem
     assert [site.bouncer.log().count(word) - before.count(word) for word in ("command issued", "access")] == [0, 0]
 
@@ -280,11 +280,11 @@ def test_an_abandoned_pause_ends_after_pause_timeout(site, primary_known):
 
 def test_a_pause_holds_until_the_next_epoch(site):
     assert site.pooler.pause(1) == ""
-    site.pooler.look()
+    site.pooler.poll()
     with pytest.raises(PostgresError, match="already"):
         site.command("PAUSE")
     site.follow(2)
-    site.pooler.look()
+    site.pooler.poll()
     assert not site.pooler.paused
     assert not site.refusal()
 

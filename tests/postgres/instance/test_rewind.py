@@ -368,7 +368,7 @@ def test_a_rewind_that_is_killed_under_way_is_not_started_but_cloned(pair):
     while not rewind_mark(primary.data_dir).exists():
         time.sleep(0.001)
     job.kill()
-    seen = job.look()
+    seen = job.poll()
     assert seen.ok is False
     assert "signal 9" in seen.error
     assert inspect(primary.data_dir, primary.binaries).rewind_unfinished

@@ -57,8 +57,8 @@ def test_it_follows_another_primary_by_reload_though_it_answers_nobody(rewound):
     loses_its_source(primary, second, third)
     primary.start(standby=True, wait=False)
     time.sleep(1)
-    wait_for(lambda: primary.monitor.look(1) or "Consistent recovery state has not been yet reached" in primary.log())
-    assert primary.monitor.look(1) is None
+    wait_for(lambda: primary.monitor.poll(1) or "Consistent recovery state has not been yet reached" in primary.log())
+    assert primary.monitor.poll(1) is None
 
     third.promote(4)
     assert stands(primary, third, 4) is Standing.ANCESTOR
@@ -81,7 +81,7 @@ def test_r15_where_nobody_has_the_wal_any_more_that_it_needs_its_own_files_say_s
         primary.start(standby=True, wait=False)
         node = observed(primary)
         wait_for(lambda: postmaster_pid(primary.data_dir))
-        of_the_source = node.look(INITIALISED).directory.checkpoint_lsn
+        of_the_source = node.poll(INITIALISED).directory.checkpoint_lsn
     wait_for(lambda: "has already been removed" in primary.log())
     seen = until(node, lambda seen: seen.directory.wal_end_lsn is not None, state=INITIALISED).directory
 
@@ -110,7 +110,7 @@ def test_r14_where_history_left_out_the_wal_that_it_needs_it_is_diverged(rewound
     primary.follow(third)
     primary.start(standby=True, wait=False)
     time.sleep(2)
-    assert primary.monitor.look(1) is None
+    assert primary.monitor.poll(1) is None
     primary.stop()
     assert primary.clone(third).ok
     rejoins(primary, third)

@@ -41,7 +41,7 @@ def serving(host):
 def starts(server, certificate):
     server.settings = replace(server.settings, certificate=certificate)
     server.start(wait=False)
-    while server.process.poll() is None and server.monitor.look(1) is None:
+    while server.process.poll() is None and server.monitor.poll(1) is None:
         threading.Event().wait(0.02)
     return server.process.poll() is None
 
@@ -128,7 +128,7 @@ def test_client_cas_pass_the_check_exactly_if_postgresql_starts_with_them(host, 
     assert passes is starts(copies("one"), Certificate(tls.ca, tls.cert, tls.key, client_ca=client_ca))
     assert passes is (content in usable)
     watched = Renewal(tls, lambda _: None, "10.0.0.1", client_ca=client_ca)
-    watched.look()
+    watched.poll()
     assert ("client_ca" not in watched.seen.problem) is passes
 
 

@@ -36,7 +36,7 @@ def test_queries_are_asked_where_and_as_often_as_they_say(primary, tmp_path, spe
     place = primary.settings.unix_socket_dir, primary.port
     metrics = SqlMetrics(file, *place, lambda: "primary", lambda *problem: logged.append(problem))
     began_s = time.monotonic()
-    metrics.look(1000.0)
+    metrics.poll(1000.0)
     speed("all queries", time.monotonic() - began_s, 2.0)
     found = samples(metrics)
     assert (found["orders", 'a"b'], found["orders", "c"]) == (1.0, 2.0)
@@ -44,10 +44,10 @@ def test_queries_are_asked_where_and_as_often_as_they_say(primary, tmp_path, spe
     assert failed == {"orders": 0.0, "slow": 1.0, "writes": 1.0, "words": 1.0, "unnamed": 1.0, "taken": 1.0}
 
     file.write_text("orders: [")
-    metrics.look(1001.0)
+    metrics.poll(1001.0)
     found = samples(metrics)
     assert (found["appliance_queries_readable",], found["orders", "c"]) == (0.0, 2.0), "the last ones stay"
-    metrics.look(1002.0)
+    metrics.poll(1002.0)
     assert sorted(query for query, _ in logged) == ["", "slow", "taken", "unnamed", "words", "writes"]
     assert dict(logged)[""].startswith(f"{file}: line 1: invalid YAML")
 
@@ -87,7 +87,7 @@ def collect(member, text=SHOP):
     (file := member.root / "queries.yml").write_text(text)
     problems = {}
     metrics = SqlMetrics(file, member.root, member.port, lambda: "primary", problems.__setitem__)
-    metrics.look(1.0)
+    metrics.poll(1.0)
     return {key[0]: value for key, value in samples(metrics).items() if not key[0].startswith("appliance_")}, problems
 
 

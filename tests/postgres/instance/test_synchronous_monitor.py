@@ -29,11 +29,11 @@ def test_nothing_that_the_node_does_waits_for_a_standby(primary, speed):
     Commit(primary, default_transaction_read_only="off").waits()
     monitor, began_s = Monitor(primary.root, primary.port), time.monotonic()
     try:
-        assert monitor.look(1)
+        assert monitor.poll(1)
         monitor.create_slot("pg2")
         assert monitor.shown_sync_version() == 1
         first, second = monitor.mark_wal(), monitor.mark_wal()
-        assert first < second <= monitor.look(1).flushed_lsn
+        assert first < second <= monitor.poll(1).flushed_lsn
         monitor.end_walsenders("pg2")
         monitor.drop_slot("pg2")
         assert monitor.commits_wait()

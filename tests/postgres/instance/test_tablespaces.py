@@ -64,7 +64,7 @@ def test_an_interrupted_clone_leaves_nothing_in_a_tablespace(primary, member, lo
     standby = member("pg2")
     job = slow_clone(standby, primary)
     while not (list(location.glob("appliance-*")) and new_copy(standby.data_dir).exists()):
-        assert job.look().running
+        assert job.poll().running
         time.sleep(0.005)
     if how == "killed":
         job.kill()
@@ -73,9 +73,9 @@ def test_an_interrupted_clone_leaves_nothing_in_a_tablespace(primary, member, lo
         assert list(location.glob("appliance-*")) == [space_of(standby)]
     else:
         primary.crash()
-        while job.look().running:
+        while job.poll().running:
             time.sleep(0.01)
-        assert not job.look().ok
+        assert not job.poll().ok
         assert list(location.glob("appliance-*")) == []
 
 

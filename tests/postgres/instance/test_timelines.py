@@ -169,7 +169,7 @@ def test_r14_a_standby_that_waits_for_a_dead_timeline_streams_when_it_is_started
     node = observed(second)
     until_s = time.monotonic() + 40
     # Its receiver comes and goes. A look that meets one sees it "streaming", and the silence is counted anew.
-    while (seen := node.look().instance).silent_s <= 4 or not seen.replay_waits:
+    while (seen := node.poll().instance).silent_s <= 4 or not seen.replay_waits:
         assert time.monotonic() < until_s, seen
         time.sleep(0.3)
     assert seen.histories == {2, 3}
@@ -182,7 +182,7 @@ def test_r14_a_standby_that_waits_for_a_dead_timeline_streams_when_it_is_started
     second.until(lambda seen: seen.streaming)
     second.caught_up(third)
     assert second.value("SELECT count(*) FROM public.t") == "1"
-    seen = node.look().instance
+    seen = node.poll().instance
     assert (seen.silent_s, seen.histories) == (0.0, frozenset())
 
 

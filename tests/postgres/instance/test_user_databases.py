@@ -39,7 +39,7 @@ def visit(member, database):
         f"""own: {{database: {database}, query: "SELECT 1 AS value, 'ä' AS label FROM pg_sleep(0.01)"}}"""
     )
     metrics = SqlMetrics(file, member.root, member.port, lambda: "primary", lambda *said: pytest.fail(str(said)))
-    metrics.look(1.0)
+    metrics.poll(1.0)
     assert 'label="ä"' in metrics.text()
 
 

@@ -38,13 +38,13 @@ class Guard:
         """Clocks change their pace, so it looks again whenever that may be near."""
         if self.deadline is not None:
             left_s = (self.deadline.at_s - self.host.clock()) / self.host.rate
-            self.world.schedule.after(max(left_s, 0.001), self.look, self.deadline)
+            self.world.schedule.after(max(left_s, 0.001), self.poll, self.deadline)
 
-    def look(self, deadline):
+    def poll(self, deadline):
         if not self.alive or deadline is not self.deadline:
             return
         if self.world.now_s < self.host.guard_stands_until_s:
-            self.world.at_latest(self.host.guard_stands_until_s, self.look, deadline)
+            self.world.at_latest(self.host.guard_stands_until_s, self.poll, deadline)
         else:
             self.step()
             self.look_later()

@@ -257,7 +257,7 @@ class Local:
     def told(self):
         return self.loaded
 
-    def settle(self):
+    def take_over_job(self):
         self.job = self.host.job
 
     @property
@@ -482,7 +482,7 @@ class LazySnapshots(Snapshots):
         peers = {peer.name: peer.connected for peer in status.peers}
         raft = RaftSeen("", view.leader, view.term, view.index, members=members, peers=peers)
         reports = snapshots._reports(self.heard(view.state, done.taken_s), name, done.report)
-        parts = (view.state, done.policy, done.seen, done.report, reports, raft)
+        parts = (view.state, done.policy, done.observation, done.report, reports, raft)
         return CurrentStatus.at(NodeSnapshot(name, "", "", done.taken_s, 0.0, *parts, "", ""), now_s)
 
 
@@ -539,7 +539,7 @@ class Node:
         self.world.clock.host = self.host
         self.replica.begin()
         self._guard.ensure()
-        self.local.settle()
+        self.local.take_over_job()
         self.loop.keeper.adopt()
         self.wake()
 

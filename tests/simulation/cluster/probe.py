@@ -22,14 +22,14 @@ class Probe(ProbeClient):
     def close(self):
         self._alive = False
 
-    def _hear(self, now_s):
+    def _receive(self, now_s):
         if self._host.own_state_disk:
             self._say("state", ended=True, free=TOTAL_BYTES, total=TOTAL_BYTES)
         said, self._said = self._said, []
         if said:
             self._heard_s = now_s
         for place, fields in said:
-            self._places[place].hear(fields)
+            self._places[place].receive(fields)
 
     def _supervise(self, now_s):
         """It is there from the beginning, and ends with the node process."""

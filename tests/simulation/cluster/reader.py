@@ -96,13 +96,13 @@ class Reader:
         return "server closed the connection unexpectedly" if server.checkpoint_running else server.checkpoint_error
 
     def storage(self, patience_s, *, foreign):
-        return None if foreign else self._probe.look(patience_s)
+        return None if foreign else self._probe.poll(patience_s)
 
     def confirm_start(self, *, answered):
         """No last working settings are kept."""
 
     def watch_replay(self, now_s):
-        self.replay.look(Path(), now_s)
+        self.replay.poll(Path(), now_s)
 
     def stalled(self, directory):
         """Simulated servers remove no WAL, and the last record of a stalled one is not looked up."""
@@ -122,7 +122,7 @@ class Reader:
         return Details(
             postmaster=postmaster and postmaster_seen(postmaster, guard, now_s, self._started.get(postmaster.pid, "")),
             job=job and job.seen(),
-            failed_start=self._starts.look(guard, answered=answered, now_s=now_s, refused=refused),
+            failed_start=self._starts.poll(guard, answered=answered, now_s=now_s, refused=refused),
             switch=self._history(new_timeline),
             told_upstream=told and told.upstream and self.world.address(told.upstream),
             replay_still_s=self.replay.still_s,

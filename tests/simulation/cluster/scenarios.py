@@ -40,7 +40,7 @@ def wait(world, seconds):
 
 
 def codes(host):
-    return {alert.code for alert in host.node.loop.snapshots.present(host.clock()).published.report.alerts}
+    return {alert.code for alert in host.node.loop.snapshots.present(host.clock()).snapshot.report.alerts}
 
 
 def fail_over(world, limit_s=30):

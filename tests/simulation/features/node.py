@@ -160,11 +160,11 @@ class Node(core.Node):
         self.later(SERVICES_S, self._serve)
         if (present := self.loop.snapshots.present(self.host.clock())) is None:
             return
-        self.snapshot, self.site_lease.policy = present.published, present.policy
+        self.snapshot, self.site_lease.policy = present.snapshot, present.policy
         for job in (*self.links.plan(self.snapshot), *self.sites.plan(self.snapshot)):
             job.run(lambda: True)
         self.findings = findings(present)
         simulated = (services.backups, services.declarations, services.logical_slots, services.withdrawals)
         for service in simulated if present.in_contact() else ():
-            for command in service(self, present.published):
+            for command in service(self, present.snapshot):
                 self.world.propose(self.replica, command)

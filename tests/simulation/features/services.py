@@ -120,7 +120,7 @@ def backups(node, shown):
     attempt = Attempt(host.random.random() > FAILURES, node.world.now_s, 1.0, "")
     if operation.kind is not OperationKind.RESTORE or not attempt.ok:
         yield EndTask(operation.id, attempt, replace(listed, backups=(BACKUP,), windows=(Window(0.0, 1.0, 0, 1),)))
-    elif not operation.task.delta or is_given_up(state, shown.seen):
+    elif not operation.task.delta or is_given_up(state, shown.observation):
         yield RestoreStaged(operation.id, _stage(host, operation.task))
 
 

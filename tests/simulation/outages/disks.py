@@ -31,9 +31,9 @@ class Probe(core.Probe):
         self._try("wal")
         self._try("state")
 
-    def look(self, patience_s):
+    def poll(self, patience_s):
         self.flushed_lsn = self._host.directory.wal.flushed
-        return super().look(patience_s)
+        return super().poll(patience_s)
 
     def _try(self, place):
         if place == "door":

@@ -34,4 +34,4 @@ def test_writes_and_expiry_go_on_without_a_member_that_stays_away(shape):
         assert world.checks.acknowledged_s > world.now_s - 1
         if shape == "learner":  # the simulated Raft leader compares no clocks, and here there is no other one
             present = primary.node.loop.snapshots.present(primary.clock())
-            assert MajorityClock().now_s(present.published) is not None
+            assert MajorityClock().now_s(present.snapshot) is not None

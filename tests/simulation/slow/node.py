@@ -128,7 +128,7 @@ class Node(features.Node):
             world.require_progress(f"the node of {self.host.name} does not exit")
             world.wait(TICK_S)
             world.clock.host = self.host
-            self.loop.snapshots.latest = self.loop.snapshots.present(self.host.clock()).published
+            self.loop.snapshots.latest = self.loop.snapshots.present(self.host.clock()).snapshot
 
         def ask(request, _limit_s):
             answer = world.operator.ask(request.wish)

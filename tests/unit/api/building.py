@@ -91,7 +91,7 @@ def published(me="pg1", **changes):
         wall_time=1_790_000_000.0,
         state=state(),
         policy=Policy(),
-        seen=Observation(
+        observation=Observation(
             me=member(me),
             directory=DirectorySeen(DirectoryKind.CLUSTER, system_identifier="7423474350493388827"),
             notes=Notes(epoch=4),
@@ -112,7 +112,7 @@ def published(me="pg1", **changes):
 
 def seen(value, **changes):
     """The same published value with another observation of the own node."""
-    return replace(value, seen=replace(value.seen, **changes))
+    return replace(value, observation=replace(value.observation, **changes))
 
 
 def standby(tags=None, **changes):
@@ -223,7 +223,7 @@ class Node:
         self.stuck.set()
         """cleared: submit itself blocks"""
 
-    def published(self):
+    def snapshot(self):
         return self.value
 
     def raft(self):

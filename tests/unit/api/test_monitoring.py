@@ -48,7 +48,7 @@ def with_backups():
         state=replace(seen.state, backups=backups),
         policy=Policy(backup=BackupPolicy(enabled=True)),
         report=own,
-        seen=replace(seen.seen, unarchived=Backlog()),
+        observation=replace(seen.observation, unarchived=Backlog()),
         reports={**seen.reports, "pg1": ReportSeen(own, 0.3)},
     )
 
@@ -97,7 +97,12 @@ def test_every_metric_that_is_asked_for_exists(name):
     kinds |= families(with_site_failover())[0]
     kinds |= families(sharded())[0] | families(with_routers())[0]
     kinds |= families(
-        replace(seen, seen=replace(seen.seen, health=replace(UNFIT, xid_age=0, multixact_age=0), dead_rows={"shop": 1}))
+        replace(
+            seen,
+            observation=replace(
+                seen.observation, health=replace(UNFIT, xid_age=0, multixact_age=0), dead_rows={"shop": 1}
+            ),
+        )
     )[0]
     load = Load(alerts=(Alert("locks.queue", "", ""),), sequence_used=0.5)
     kinds |= families(replace(seen, report=replace(seen.report, load=load)))[0]

@@ -298,8 +298,8 @@ def test_a_node_that_ends_is_started_again_and_its_last_words_are_known(broken, 
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
     supervisor = Supervisor(broken)
     with supervisor.supervising():
-        until(lambda: supervisor.look() or min(child.exits for child in supervisor.children) >= 2)
-        until(lambda: supervisor.look() or supervisor.children[0].process is None)  # the stop would interrupt a start
+        until(lambda: supervisor.poll() or min(child.exits for child in supervisor.children) >= 2)
+        until(lambda: supervisor.poll() or supervisor.children[0].process is None)  # the stop would interrupt a start
         assert "members: missing" in last_line(broken.nodes[0])
 
     said = next(line for line in capsys.readouterr().err.splitlines() if line.startswith("n1: "))
@@ -315,7 +315,7 @@ def test_a_node_on_hold_is_not_started_before_its_time(broken, monkeypatch):
     broken.nodes[0].hold.write_text(str(boottime_s + 60))
     supervisor = Supervisor(broken)
     with supervisor.supervising():
-        until(lambda: supervisor.look() or min(child.exits for child in supervisor.children) >= 1)
+        until(lambda: supervisor.poll() or min(child.exits for child in supervisor.children) >= 1)
         held, other, _ = supervisor.children
 
     assert held.start_at_s >= boottime_s + 60

@@ -76,8 +76,8 @@ def test_pgbouncers_clients_wait_without_its_timeout_until_an_upgrade_has_ended(
     assert (bouncer.pause(4, 60.0), sent()) == ("", [(unlimited,), ("SHOW VERSION",)])
     console.start.assert_called_once_with("PAUSE")
     bouncer.follow(Destination(5, "127.0.0.1:5432", sessions=Sessions()))
-    bouncer.look()
+    bouncer.poll()
     assert (("RELOAD", unlimited) in sent(), ("RELOAD",) in sent()) == (True, False)
     clock.monotonic = lambda: 10.0
-    bouncer.look()
+    bouncer.poll()
     assert (("RELOAD",) in sent(), bouncer.problem) == (True, "")

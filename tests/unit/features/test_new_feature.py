@@ -83,7 +83,7 @@ def cli(word):
     return out.getvalue()
 
 snapshot = pickle.load(sys.stdin.buffer)
-gateway = types.SimpleNamespace(published=lambda: snapshot, now_s=lambda: snapshot.taken_s, own_metrics=str)
+gateway = types.SimpleNamespace(snapshot=lambda: snapshot, now_s=lambda: snapshot.taken_s, own_metrics=str)
 server = ApiServer(gateway, "127.0.0.1:0", None, "token")
 server.start()
 address = f"127.0.0.1:{server.addresses[0][1]}"

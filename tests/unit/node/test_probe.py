@@ -32,7 +32,7 @@ class Place:
     def wait(self, claim, limit_s=10.0, patience_s=PATIENCE_S):
         until_s = time.monotonic() + limit_s
         while True:
-            seen = self.client.look(patience_s)
+            seen = self.client.poll(patience_s)
             if seen is not None and claim(seen):
                 return seen
             assert time.monotonic() < until_s, seen
@@ -55,7 +55,7 @@ def answers(seen):
 
 
 def test_nothing_is_known_before_the_first_answer(place):
-    assert place.client.look(PATIENCE_S) is None
+    assert place.client.poll(PATIENCE_S) is None
 
 
 def test_a_disk_that_works_is_written_to_and_measured(place):
@@ -142,7 +142,7 @@ def test_what_was_not_watched_does_not_count(place):
         place.wait(lambda seen: seen.door_stalled_s > 1.5)
         time.sleep(PATIENCE_S + 0.2)
 
-        assert place.client.look(PATIENCE_S).door_stalled_s < 0.5
+        assert place.client.poll(PATIENCE_S).door_stalled_s < 0.5
 
 
 def test_a_stopped_probe_is_no_hung_disk_and_is_replaced(place, monkeypatch):
@@ -156,7 +156,7 @@ def test_a_stopped_probe_is_no_hung_disk_and_is_replaced(place, monkeypatch):
         seen = place.wait(lambda seen: seen.door_stalled_s == 0.0)
         assert seen.data.stalled_s == 0.0
         place.wait(lambda _: place.pid != stopped)
-        seen = place.client.look(PATIENCE_S)
+        seen = place.client.poll(PATIENCE_S)
         assert seen.door_stalled_s < 1.0, "how long the other one stood still is nobody's wait"
     assert not alive(stopped)
 
@@ -165,10 +165,10 @@ def test_a_probe_that_cannot_be_started_is_told_and_tried_again(place, monkeypat
     """Nobody but the probe hangs or fails: the control loop goes on."""
     with monkeypatch.context() as without:
         without.setattr(sys, "executable", "/nowhere/python3")
-        seen = place.client.look(PATIENCE_S)
+        seen = place.client.poll(PATIENCE_S)
         assert seen.unwatched == "its probe cannot be started: No such file or directory"
         assert (seen.data.stalled_s, seen.data.total_bytes) == (0.0, None)
-        assert place.client.look(PATIENCE_S).unwatched, "not at every look"
+        assert place.client.poll(PATIENCE_S).unwatched, "not at every look"
     assert not place.wait(answers).unwatched
     os.kill(place.pid, signal.SIGKILL)
     monkeypatch.setattr(sys, "executable", "/nowhere/python3")
@@ -198,7 +198,7 @@ def test_one_that_hangs_is_left_behind_once_and_what_was_waited_for_is_kept(plac
         listener.bind(str(place.socket_file))
         listener.listen(5)
         place.wait(lambda seen: seen.door_stalled_s > 1.0)
-        first, before = place.pid, place.client.look(PATIENCE_S).door_stalled_s
+        first, before = place.pid, place.client.poll(PATIENCE_S).door_stalled_s
         seen = place.wait(lambda _: place.pid != first)
         assert seen.door_stalled_s >= before
         seen = place.wait(answers)
@@ -210,7 +210,7 @@ def test_the_probe_ends_with_its_parent(tmp_path):
     code = (
         "import sys, time; from pathlib import Path; from appliance.node.instance.probe_client import ProbeClient\n"
         "client = ProbeClient(Path(sys.argv[1]), Path(sys.argv[1]))\n"
-        "while client.look(1.0) is None: time.sleep(0.05)\n"
+        "while client.poll(1.0) is None: time.sleep(0.05)\n"
         "print(client._process.pid, flush=True); time.sleep(60)\n"
     )
     (tmp_path / "data").mkdir()
@@ -240,7 +240,7 @@ def test_a_hung_connection_is_no_evidence_while_the_postmaster_answers_others(pl
         listener.bind(str(place.socket_file))
         listener.listen(5)
         listener.settimeout(10)
-        place.client.look(PATIENCE_S)
+        place.client.poll(PATIENCE_S)
         for _ in range(hung_logins):
             hung.enter_context(listener.accept()[0])
         place.wait(lambda seen: seen.door_stalled_s > 0.5)

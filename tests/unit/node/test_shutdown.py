@@ -195,7 +195,7 @@ def test_a_synchronous_standby_outlasts_a_primary_that_also_shuts_down(tmp_path,
     monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
     rounds = [*[lambda node: None] * 9, primary_stops]
     node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=rounds)
-    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=standby())
+    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), observation=standby())
 
     assert node.end() == ["primary down", "down", "job ends"]
 
@@ -205,7 +205,7 @@ def test_a_synchronous_standby_outlasts_the_primary_while_raft_leadership_change
     rounds = [*[lambda node: None] * 9, primary_stops]
     node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=rounds)
     node.replica.leader, seen = None, replace(standby(), contact_s=0.1)
-    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=seen)
+    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), observation=seen)
 
     assert node.end() == ["primary down", "down", "job ends"]
 
@@ -216,7 +216,7 @@ def test_a_synchronous_standby_outlasts_the_primarys_drain(tmp_path, monkeypatch
     monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
     rounds = [*[lambda node: None] * 150, primary_stops]
     node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=rounds)
-    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=standby())
+    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), observation=standby())
 
     assert node.end(drain_timeout_s=25.0) == ["primary down", "down", "job ends"]
 
@@ -233,7 +233,7 @@ def test_a_new_raft_leader_without_the_primarys_report_does_not_stop_a_standby(t
     monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
     rounds = [*[new_leader_without_reports] * 30, primary_stops]
     node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=rounds)
-    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=standby())
+    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), observation=standby())
 
     assert node.end() == ["primary down", "down", "job ends"]
 
@@ -242,7 +242,7 @@ def test_a_standby_stops_if_the_primarys_report_does_not_return(tmp_path, monkey
     monkeypatch.setattr(shutdown, "BLOCKED_S", 0.3)
     monkeypatch.setattr(shutdown, "_checkpoint", lambda node: None)
     node = Node(tmp_path, synchronous(sync(1, "pg1"), appointment=LED_BY_PG2), rounds=[new_leader_without_reports])
-    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), seen=standby())
+    node.loop.snapshot = SimpleNamespace(reports=heard(report("pg2", ending=True)), observation=standby())
 
     assert node.end() == ["down", "job ends"]
 

@@ -64,7 +64,7 @@ def test_no_node_can_be_lost_while_commits_are_not_durable(verified):
 def test_a_standby_whose_replay_stands_still_could_not_confirm_the_next_primarys_commits(document, spare):
     shown = present(pg3={"replayed_lsn": 1, "lag": Lag(Backlog(), Backlog(waited_s=60.0))})
     agreed = replace(shown.state, format=FORMAT, config=Config(2, document))
-    again = replace(shown.published, state=agreed, policy=read_policy(document))
+    again = replace(shown.snapshot, state=agreed, policy=read_policy(document))
     assert fault_tolerance.can_lose(CurrentStatus(again, 0.0)) == spare
 
 
@@ -100,6 +100,6 @@ def test_a_member_that_could_not_follow_is_named_and_not_counted(standbys, named
 
 def test_a_standby_with_earlier_passwords_is_named_and_not_counted():
     rotated = {"passwords_at": "2027-01-01T00:00:00Z"}
-    shown = present(pg2=rotated).published
+    shown = present(pg2=rotated).snapshot
     found = CurrentStatus(replace(shown, report=replace(shown.report, **rotated)), 0.0)
     assert ([each.member for each in following_findings(found)], fault_tolerance.can_lose(found)) == (["pg3"], 0)

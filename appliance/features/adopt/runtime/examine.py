@@ -16,12 +16,12 @@ from appliance.ha.model.requests import Request
 from appliance.node.runtime.cluster_access import ClusterAccess
 
 
-def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> tuple[Request, tuple[Check, ...]]:
+def examine(request: Request, context: RequestContext, cluster: ClusterAccess) -> tuple[Request, tuple[Check, ...]]:
     """Return the request with the adoption that the surveys show, and the checks. Other requests pass unchanged."""
-    if not isinstance(wish, AdoptRequest) or not wish.surveys:
-        return wish, ()
+    if not isinstance(request, AdoptRequest) or not request.surveys:
+        return request, ()
     state, begun = context.state, context.state.adoption
-    codes = wish.accept | (begun.accepted if begun is not None else frozenset())
+    codes = request.accept | (begun.accepted if begun is not None else frozenset())
     surveys = _ask(cluster, dict.fromkeys(sorted(state.members), AskSurvey()), FACTS_LIMIT_S)
     silent = sorted(state.members.keys() - surveys.keys() - (set() if begun is None else set(begun.stages)))
     checks = [Check("member.unreachable", name, False, "did not answer; start its node") for name in silent]
@@ -29,11 +29,11 @@ def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> t
     left_out = frozenset() if found is None else found.left_out
     checks += (*(check for name in sorted(surveys.keys() - left_out) for check in surveys[name].checks), *more)
     if found is None:
-        return wish, admission.accepted(tuple(checks), codes, begun)
+        return request, admission.accepted(tuple(checks), codes, begun)
     primary = surveys[found.primary]
     document = primary.proposal if begun is None else state.config.document
-    wish = replace(wish, found=replace(found, accepted=codes), cluster=primary.cluster, document=document)
-    invalid = admission.refusals(state, admission.command(wish, context)) if begun is None else ()
+    request = replace(request, found=replace(found, accepted=codes), cluster=primary.cluster, document=document)
+    invalid = admission.refusals(state, admission.command(request, context)) if begun is None else ()
     checks += invalid or admission.policy_checks(state, read_policy(document), found, surveys)
     if not invalid and begun is None:
         checks += new_cluster_checks(document, context)
@@ -41,7 +41,7 @@ def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> t
         checks += admission.host_checks(state, found, surveys)
         failing = first_failed(admission.accepted(tuple(checks), frozenset(admission.ACCEPTABLE), begun))
         checks += () if failing else _trials(cluster, state, document, found, surveys)
-    return wish, admission.accepted(tuple(checks), codes, begun)
+    return request, admission.accepted(tuple(checks), codes, begun)
 
 
 def _trials(

@@ -41,9 +41,9 @@ def ago(seconds: float) -> str:
     return max(EARLIEST, datetime.now(UTC) - timedelta(seconds=seconds)).isoformat()
 
 
-def find(body: Document, manner: RunOptions) -> None:
+def find(body: Document, options: RunOptions) -> None:
     client, content = connect(), io.BytesIO()
-    if (ended := _run(client, "find", body, manner)) is None:
+    if (ended := _run(client, "find", body, options)) is None:
         return
     _download(client, ended["id"], RESULT, content)
     _discard(client, ended["id"])
@@ -62,7 +62,7 @@ def find(body: Document, manner: RunOptions) -> None:
         for change in each["changes"]
     ]
     table = Table(["TIME", "XID", "ACTION", "DATABASE", "TABLE", "ROWS", "TARGET BEFORE IT"], rows)
-    emit(found, table, manner.output, text=[*(table.lines() if rows else ()), found["message"]])
+    emit(found, table, options.output, text=[*(table.lines() if rows else ()), found["message"]])
 
 
 def _table(change: Document) -> str:
@@ -71,14 +71,14 @@ def _table(change: Document) -> str:
     return f"OID {change['table_oid']}" if change["table_oid"] else f"file {change['file']}" if change["file"] else "-"
 
 
-def extract(body: Document, file: Path | None, manner: RunOptions) -> int:
+def extract(body: Document, file: Path | None, options: RunOptions) -> int:
     if file is None:
-        return carry_out(_change("extract", body), manner)
+        return carry_out(_change("extract", body), options)
     client = connect()
     if os.path.lexists(file) or str(file) == "-":
         raise CommandError(Code.USAGE, f"--file: {file} must be a new file; choose another name")
     with _beside(file) as partial:
-        if (ended := _run(client, "extract", body, manner)) is None:
+        if (ended := _run(client, "extract", body, options)) is None:
             return Code.DONE
         _download(client, ended["id"], RESULT, partial)
         file.touch(0o600, exist_ok=False)
@@ -93,7 +93,7 @@ def extract(body: Document, file: Path | None, manner: RunOptions) -> int:
             _install(partial, sql_file)
         message = message.replace(f"; {DEPENDENTS} has", f"; {sql_file} has")
     _discard(client, ended["id"])
-    return show_done({**ended, "message": message}, manner.output)
+    return show_done({**ended, "message": message}, options.output)
 
 
 def _install(partial: IO[bytes], file: Path) -> None:
@@ -117,11 +117,11 @@ def _beside(file: Path) -> Iterator[IO[bytes]]:
         raise CommandError(code, f"--file: cannot write {file}: {error.strerror}") from None
 
 
-def open_copy(body: Document, manner: RunOptions) -> int:
-    if not manner.wait:
-        return carry_out(_change("open", body), manner)
+def open_copy(body: Document, options: RunOptions) -> int:
+    if not options.wait:
+        return carry_out(_change("open", body), options)
     client = connect()
-    if (ended := _run(client, "open", body, manner)) is None:
+    if (ended := _run(client, "open", body, options)) is None:
         return Code.DONE
     copy = _artifacts(client, ended["id"])[0]
     text = [
@@ -129,13 +129,13 @@ def open_copy(body: Document, manner: RunOptions) -> int:
         f"Until {utc(copy['expires_s'])}, connect on {copy['member']} as root or the node's user:",
         f"  psql {shlex.quote(copy['dsn'])}",
     ]
-    emit({**ended, "copy": copy}, operation_table([ended]), manner.output, text=text)
+    emit({**ended, "copy": copy}, operation_table([ended]), options.output, text=text)
     return Code.DONE
 
 
-def close(body: Document, manner: RunOptions) -> None:
-    if (answer := submit(_change("close", body), manner)) is not None:
-        emit(answer, Table(["MESSAGE"], [[answer["message"]]]), manner.output, text=[f"✓ {answer['message']}"])
+def close(body: Document, options: RunOptions) -> None:
+    if (answer := submit(_change("close", body), options)) is not None:
+        emit(answer, Table(["MESSAGE"], [[answer["message"]]]), options.output, text=[f"✓ {answer['message']}"])
 
 
 def open_operation() -> str:
@@ -151,11 +151,11 @@ def _change(verb: str, body: Document) -> ChangeRequest:
     return ChangeRequest(f"backup {verb}", f"{_BACKUPS}/{verb}", body, "", limit_s=REPOSITORY_LIMIT_S)
 
 
-def _run(client: Client, verb: str, body: Document, manner: RunOptions) -> Document | None:
+def _run(client: Client, verb: str, body: Document, options: RunOptions) -> Document | None:
     """Return the finished operation, or None after a dry run."""
     operation = secrets.token_hex(8)
-    answer = request(client, _change(verb, body), manner, operation)
-    return None if answer is None else completed(client, operation, manner.timeout_s)
+    answer = request(client, _change(verb, body), options, operation)
+    return None if answer is None else completed(client, operation, options.timeout_s)
 
 
 def _artifacts(client: Client, operation: str) -> list[Document]:

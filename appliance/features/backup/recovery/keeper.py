@@ -63,39 +63,42 @@ class Removal:
             raise PostgresError(f"the removal of the open copy made {self._stall.problem}")
 
 
-def tidy(context: Context, shown: NodeSnapshot, own: Operation | None, removal: Removal) -> None:
+def tidy(context: Context, snapshot: NodeSnapshot, own: Operation | None, removal: Removal) -> None:
     """`own` is the task that runs on this member. Called by the thread that starts it, with the same snapshot."""
-    site, running = context.site, shown.state.running_task()
+    site, running = context.site, snapshot.state.running_task()
     in_use, kept = own is not None and own.kind in _USE_THE_COPY, list[Artifact]()
-    for each in shown.state.backups.artifacts:
+    for each in snapshot.state.backups.artifacts:
         needed = (running is not None and running.id == each.operation) or (each.kind == "copy" and in_use)
         # DROP DATABASE can wait long on a primary that is to be restored, and this thread must watch the restore.
         postponed = each.kind == "database" and own is not None and own.kind is OperationKind.RESTORE
-        if needed or postponed or not (reason := _why_discarded(context, shown, each)):
+        if needed or postponed or not (reason := _why_discarded(context, snapshot, each)):
             kept.append(each)
         else:
             context.propose(DiscardArtifacts(each.operation, each.kind, Order("", reason, wall_time())))
-    if shown.seen.contact_s is not None and site.outputs_dir.exists():
-        names = [each.operation for each in kept if each.member == shown.node] + ([own.id] if own else [])
+    if snapshot.observation.contact_s is not None and site.outputs_dir.exists():
+        names = [each.operation for each in kept if each.member == snapshot.node] + ([own.id] if own else [])
         for directory in (
             set(site.outputs_dir.iterdir()) - set(map(site.output_dir, names)) if names else [site.outputs_dir]
         ):
             shutil.rmtree(directory, ignore_errors=True)
-    unused = not in_use and all((each.kind, each.member) != ("copy", shown.node) for each in kept)
+    unused = not in_use and all((each.kind, each.member) != ("copy", snapshot.node) for each in kept)
     if removal.running or (unused and site.open_work_dir.exists()):
         removal.step(site)
 
 
-def _why_discarded(context: Context, shown: NodeSnapshot, artifact: Artifact) -> str:
+def _why_discarded(context: Context, snapshot: NodeSnapshot, artifact: Artifact) -> str:
     site = context.site
     if artifact.kind == "database":
-        if not is_primary(shown):
+        if not is_primary(snapshot):
             return ""
         drop_staging(Database(site.socket_dir, site.port, context.binaries.major), artifact.operation)
         return "the load has ended"
-    if context.clock.has_reached(shown, artifact.expires_s) and shown.node in {artifact.member, shown.state.primary}:
+    if context.clock.has_reached(snapshot, artifact.expires_s) and snapshot.node in {
+        artifact.member,
+        snapshot.state.primary,
+    }:
         return "it has expired"
-    if artifact.member != shown.node:
+    if artifact.member != snapshot.node:
         return ""
     if artifact.kind == "copy" and opened.read_opened(site) is None:
         return "its server has stopped"

@@ -61,10 +61,10 @@ class BacklogError(PostgresError):
     """The archive advances, but has not reached the newest WAL."""
 
 
-def awaits_inherited(shown: NodeSnapshot, segment_bytes: int) -> bool:
+def awaits_inherited(snapshot: NodeSnapshot, segment_bytes: int) -> bool:
     """Return whether a new primary has yet to archive whole segments of its predecessor, which follow its own."""
-    archived, held = shown.seen.archived, shown.state.appointment
-    return archived is not None and held is not None and archived.lsn + segment_bytes <= held.start.lsn
+    archived, appointment = snapshot.observation.archived, snapshot.state.appointment
+    return archived is not None and appointment is not None and archived.lsn + segment_bytes <= appointment.start.lsn
 
 
 def _switch(monitor: Monitor) -> tuple[str, int]:
@@ -102,11 +102,11 @@ class ArchiveWatch:
         self.version = ""
 
     @property
-    def _shown(self) -> NodeSnapshot:
-        return of_repository(self._context.shown, second=self.second)
+    def _snapshot(self) -> NodeSnapshot:
+        return of_repository(self._context.snapshot, second=self.second)
 
-    def _listing(self, shown: NodeSnapshot) -> Listing:
-        return listing_of(shown.state, shown.reports)
+    def _listing(self, snapshot: NodeSnapshot) -> Listing:
+        return listing_of(snapshot.state, snapshot.reports)
 
     @property
     def alerts(self) -> tuple[Alert, ...]:
@@ -116,30 +116,30 @@ class ArchiveWatch:
         return (Alert("backup.repository", message, hint),) if problem else ()
 
     def step(self) -> None:
-        shown, now_s = self._shown, boottime_s()
-        if not shown.policy.backup.enabled:
+        snapshot, now_s = self._snapshot, boottime_s()
+        if not snapshot.policy.backup.enabled:
             self._host_problem = self._problem = self._push_problem = ""
             return
         if now_s - self._prepared_s >= _PREPARE_EVERY_S:
             self._prepared_s, self._host_problem = now_s, self._prepare()
-        if self._host_problem or not shown.state.backups.stanza:
+        if self._host_problem or not snapshot.state.backups.stanza:
             return
-        if (instance := shown.seen.instance) is not None and (instance.streaming or not instance.in_recovery):
+        if (instance := snapshot.observation.instance) is not None and (instance.streaming or not instance.in_recovery):
             end_prefetch(self._context.config.postgresql.data_dir)
         try:
-            self._fill_gaps(shown, now_s)
+            self._fill_gaps(snapshot, now_s)
         except (PostgresError, OSError, ValueError) as error:
             # List anyway: another member may have pushed the segment, with other padding after a WAL switch.
             if str(error) != self._push_problem:
                 self._listed = ((), 0)
             self._push_problem, self._pushed_s = str(error), boottime_s()
         try:
-            if is_primary(shown):
-                self._as_primary(shown, now_s)
-            elif shown.state.standby_leader == shown.node and shown.state.backups.shared:
-                self._as_standby_leader(shown, now_s)
+            if is_primary(snapshot):
+                self._as_primary(snapshot, now_s)
+            elif snapshot.state.standby_leader == snapshot.node and snapshot.state.backups.shared:
+                self._as_standby_leader(snapshot, now_s)
             else:
-                self._as_standby(shown, now_s)
+                self._as_standby(snapshot, now_s)
         except (PostgresError, OSError, ValueError) as error:
             self._problem, self._checked_s = str(error), boottime_s()
 
@@ -151,17 +151,19 @@ class ArchiveWatch:
             return str(error)
         return ""
 
-    def _as_primary(self, shown: NodeSnapshot, now_s: float) -> None:
-        backups, listing = shown.state.backups, self._listing(shown)
+    def _as_primary(self, snapshot: NodeSnapshot, now_s: float) -> None:
+        backups, listing = snapshot.state.backups, self._listing(snapshot)
         catalog, age_s = backups.catalog, now_s - self._checked_s
         if listing.settled_lsn is None or (self._problem and age_s < _RETRY_S):
             return
-        failed = [each.id for each in shown.state.operations if each.task is not None and each.phase is Phase.FAILED]
+        failed = [each.id for each in snapshot.state.operations if each.task is not None and each.phase is Phase.FAILED]
         spaces_s = (self._context.config.postgresql.data_dir / "pg_tblspc").stat().st_mtime
         # A task may have found damage, and a new tablespace ends the window.
         occasion = (backups.stanza, listing.timeline, backups.last_backup, backups.last_verify, failed[-1:], spaces_s)
         moved = listing.settled_lsn != self._listed[1]
-        is_refused = any(alert.code == "archive.failing" for alert in shown.report.alerts)  # perhaps for a foreign file
+        is_refused = any(
+            alert.code == "archive.failing" for alert in snapshot.report.alerts
+        )  # perhaps for a foreign file
         unsettled = catalog is None or self._problem or is_refused or _is_provisional(catalog, listing, moved=moved)
         self._unsettled_s = self._unsettled_s if unsettled and occasion == self._listed[0] else now_s
         soon_s = min(max(_RETRY_S, (now_s - self._unsettled_s) / 4), LIST_EVERY_S)
@@ -183,35 +185,35 @@ class ArchiveWatch:
             time.sleep(min(2.0, max(0.0, catalog.backups[-1].finished_s + 1.1 - time.time())))
             self.flush(strict=False)
 
-    def _as_standby_leader(self, shown: NodeSnapshot, now_s: float) -> None:
+    def _as_standby_leader(self, snapshot: NodeSnapshot, now_s: float) -> None:
         """List the shared stanza when the other site's windows have changed."""
-        peer, age_s = shown.seen.linked.site.peer, now_s - self._checked_s
-        occasion = (self._listing(shown).timeline, shown.state.backups.stanza, peer and peer.windows)
+        peer, age_s = snapshot.observation.linked.site.peer, now_s - self._checked_s
+        occasion = (self._listing(snapshot).timeline, snapshot.state.backups.stanza, peer and peer.windows)
         if age_s >= (IDLE_LIST_EVERY_S if occasion == self._listed[0] and not self._problem else _RETRY_S):
             self._checked_s = now_s
             self.relist(QUERY_LIMIT_S)
             self._listed, self._problem = (occasion, 0), ""
 
-    def _as_standby(self, shown: NodeSnapshot, now_s: float) -> None:
+    def _as_standby(self, snapshot: NodeSnapshot, now_s: float) -> None:
         """Check that this member could archive after a failover."""
-        self._was_current |= shown.report.streaming
+        self._was_current |= snapshot.report.streaming
         every_s = 2 * _RETRY_S if self._problem else LIST_EVERY_S
-        if shown.state.backups.catalog is None or now_s - self._checked_s < every_s:
+        if snapshot.state.backups.catalog is None or now_s - self._checked_s < every_s:
             return
-        self._checked_s, stanza = now_s, shown.state.backups.stanza
+        self._checked_s, stanza = now_s, snapshot.state.backups.stanza
         found = stanza in Repository(self._context.site, stanza).stanzas()
         self._problem = "" if found else f"stanza {stanza} is not in the repository; is it mounted and shared?"
 
     def relist(self, limit_s: float, verify_s: float = 0.0) -> Result:
         """List the repository and record the result. Only the leader calls this."""
-        shown = self._shown
-        backups = shown.state.backups
+        snapshot = self._snapshot
+        backups = snapshot.state.backups
         # A stanza that has disappeared is not created again: its path may be an empty mount point.
-        spec = ListRepository(self._listing(shown), backups.version == 0 and is_primary(shown), verify_s)
+        spec = ListRepository(self._listing(snapshot), backups.version == 0 and is_primary(snapshot), verify_s)
         result = self._context.query(spec, limit_s)
         assert result.catalog is not None
-        if is_primary(shown) and self._disown(spec.listing, result.catalog):
-            result = self._context.query(replace(spec, listing=self._listing(self._shown)), limit_s)
+        if is_primary(snapshot) and self._disown(spec.listing, result.catalog):
+            result = self._context.query(replace(spec, listing=self._listing(self._snapshot)), limit_s)
         assert result.catalog is not None
         self._context.propose(
             NoteAssessedCatalog(backups.stanza, backups.version, result.catalog, result.damage, result.pinned)
@@ -286,7 +288,7 @@ class ArchiveWatch:
         raise BacklogError(f"the archive is {words.size(left_bytes)} behind, which takes about {words.span(left_s)}")
 
     def _archived_lsn(self) -> int:
-        return archived.lsn if (archived := self._shown.seen.archived) is not None else 0
+        return archived.lsn if (archived := self._snapshot.observation.archived) is not None else 0
 
     def _is_archived(self, name: str, segment_bytes: int, /) -> bool:
         if self._archived_lsn() >= (segment_start(name, segment_bytes) or 0) + segment_bytes:
@@ -295,7 +297,7 @@ class ArchiveWatch:
 
     def _is_settled(self, name: str, segment_bytes: int, /) -> bool:
         """Return whether a restore can rely on all WAL up to this segment."""
-        return self._is_archived(name, segment_bytes) and not awaits_inherited(self._shown, segment_bytes)
+        return self._is_archived(name, segment_bytes) and not awaits_inherited(self._snapshot, segment_bytes)
 
     def _at_once(self, segment_bytes: int) -> int:
         """Return the number of parallel pushes. Each opens its own connection, and needs space for a copy."""
@@ -303,24 +305,24 @@ class ArchiveWatch:
         space_bytes = min(_COPIES_BYTES, disk_space.measure(config.backup_dir).free_bytes // 4)
         return max(1, min(2 * wal_processes(config), space_bytes // segment_bytes))
 
-    def _fill_gaps(self, shown: NodeSnapshot, now_s: float) -> None:
+    def _fill_gaps(self, snapshot: NodeSnapshot, now_s: float) -> None:
         """Archive the missing segments that this member still has."""
-        catalog, instance = shown.state.backups.catalog, shown.seen.instance
-        if catalog is None or not catalog.gaps or shown.state.standby_leader is not None:
+        catalog, instance = snapshot.state.backups.catalog, snapshot.observation.instance
+        if catalog is None or not catalog.gaps or snapshot.state.standby_leader is not None:
             self._push_problem = ""
             return
         if now_s - self._pushed_s < _RETRY_S or instance is None:
             return
-        listing, member = listing_of(shown.state, shown.reports), shown.state.members.get(shown.node)
-        current = member is not None and member.incarnation == shown.seen.directory.incarnation != ""
+        listing, member = listing_of(snapshot.state, snapshot.reports), snapshot.state.members.get(snapshot.node)
+        current = member is not None and member.incarnation == snapshot.observation.directory.incarnation != ""
         control = inspect(self._context.config.postgresql.data_dir, self._context.binaries).control
         if not current or control is None or not instance.timeline == listing.timeline == catalog.timeline:
             return
         self._pushed_s, size = now_s, control.wal_segment_bytes
         history = History(listing.timeline, listing.forks or (), size)
-        damaged = {each.name for each in shown.state.backups.damage}  # pgBackRest replaces no file
+        damaged = {each.name for each in snapshot.state.backups.damage}  # pgBackRest replaces no file
         present = _present(self._context.wal_dir, history, catalog.gaps, instance.lsn)
-        incarnation = shown.seen.directory.incarnation
+        incarnation = snapshot.observation.directory.incarnation
         damaged |= {name for name, directory in self._unsound if directory == incarnation}
         names = islice((name for name in present if name not in damaged), PUSHES_PER_ROUND)
         for name, pushed in in_order(partial(self._fill, listing.stanza, incarnation), names, self._at_once(size)):
@@ -398,17 +400,24 @@ def _present(wal_dir: Path, history: History, gaps: tuple[Gap, ...], end_lsn: in
 
 def drop_wal(context: Context) -> None:
     """With `when_full: drop_wal`, give up unarchived WAL on a nearly full disk, once the gap is recorded."""
-    shown = context.shown
-    backups, seen, floors = shown.state.backups, shown.seen, wal_floors(shown.seen.storage)
-    if shown.policy.backup.when_full != "drop_wal" or floors is None or floors >= YIELD_FLOORS:
+    snapshot = context.snapshot
+    backups, observation, floors = (
+        snapshot.state.backups,
+        snapshot.observation,
+        wal_floors(snapshot.observation.storage),
+    )
+    if snapshot.policy.backup.when_full != "drop_wal" or floors is None or floors >= YIELD_FLOORS:
         return
-    if not is_primary(shown) or seen.instance is None or seen.archived is None:
+    if not is_primary(snapshot) or observation.instance is None or observation.archived is None:
         return
     control = inspect(context.config.postgresql.data_dir, context.binaries).control
-    if control is None or not hoards(seen.storage, {"": seen.instance.lsn - seen.archived.lsn}):
+    if control is None or not hoards(observation.storage, {"": observation.instance.lsn - observation.archived.lsn}):
         return  # something else is filling the disk
     size = control.wal_segment_bytes
-    gap = Gap(seen.archived.lsn - seen.archived.lsn % size, seen.instance.lsn - seen.instance.lsn % size)
+    gap = Gap(
+        observation.archived.lsn - observation.archived.lsn % size,
+        observation.instance.lsn - observation.instance.lsn % size,
+    )
     if (catalog := backups.catalog) is not None and catalog.windows:
         joined = [each for each in catalog.gaps if each.end_lsn >= gap.start_lsn]
         whole = Gap(min(each.start_lsn for each in (gap, *joined)), gap.end_lsn)

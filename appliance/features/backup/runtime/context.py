@@ -50,18 +50,18 @@ class Context:
         return self._local.binaries
 
     @property
-    def shown(self) -> NodeSnapshot:
+    def snapshot(self) -> NodeSnapshot:
         if (snapshot := self._runtime.snapshot) is None:
             raise PostgresError("the node process is still starting; try again")
         return snapshot
 
-    def is_current(self, shown: NodeSnapshot) -> bool:
+    def is_current(self, snapshot: NodeSnapshot) -> bool:
         """Return whether the snapshot has the newest applied state. Its `contact_s` may be newer than its state."""
-        return shown.state is self.cluster.view().state
+        return snapshot.state is self.cluster.view().state
 
     @property
     def site(self) -> Site:
-        return site_of(self.config, self.binaries, self.shown.policy)
+        return site_of(self.config, self.binaries, self.snapshot.policy)
 
     def start(self, name: str, spec: specs.Spec, site: Site | None = None) -> Job:
         return Job.launch(name, MODULE, specs.encode(site or self.site, spec), self.config.backup_dir / name)
@@ -78,7 +78,7 @@ class Context:
         name, until_s = f"query-{secrets.token_hex(4)}", time.monotonic() + limit_s
         job, done_bytes = self.start(name, spec, site), None
         try:
-            while (seen := job.look()).running:
+            while (seen := job.poll()).running:
                 if isinstance(spec, specs.ListRepository) and seen.done_bytes != done_bytes:
                     done_bytes, until_s = seen.done_bytes, time.monotonic() + limit_s
                 if time.monotonic() > until_s:
@@ -124,8 +124,8 @@ def ask(
 def listing_of(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Listing:
     """Describe the cluster's current history: that of the newest timeline that was opened."""
     opened = [timeline.number for timeline in state.timelines if timeline.switch_lsn is not None]
-    held = state.appointment
-    current = held.timeline if held is not None and held.opened else max(opened, default=0)
+    appointment = state.appointment
+    current = appointment.timeline if appointment is not None and appointment.opened else max(opened, default=0)
     steps = descent(state.timelines, current, state.timelines[0].number)[::-1] if state.timelines else ()
     switches = without_empty(tuple(TimelineSwitch(s.parent, s.switch_lsn) for s in steps if s.switch_lsn is not None))
     report = primary_report(state, reports)

@@ -75,26 +75,26 @@ Examined = tuple[requests.Request, tuple[Check, ...]]
 _WAY_BACK = "restore.way_back"
 
 
-def examine(wish: requests.Request, context: RequestContext, cluster: ClusterAccess) -> Examined:
+def examine(request: requests.Request, context: RequestContext, cluster: ClusterAccess) -> Examined:
     """Return the request with its resolved plan, and the further checks. Other requests pass unchanged."""
-    match wish:
+    match request:
         case requests.Configure():
-            after, before = read_policy(wish.document(context.state.config.document)).backup, context.policy.backup
-            return wish, tuple(_access(context, cluster, after, before))
+            after, before = read_policy(request.document(context.state.config.document)).backup, context.policy.backup
+            return request, tuple(_access(context, cluster, after, before))
         case requests.Bootstrap():
-            return _bootstrap(wish, context, cluster)
+            return _bootstrap(request, context, cluster)
         case requests.Reinit(from_backup=True):
-            return _reinit(wish, context, cluster)
+            return _reinit(request, context, cluster)
         case RestoreRequest():
-            return _restore(wish, context, cluster)
+            return _restore(request, context, cluster)
         case FindRequest() | OpenRequest() | ExtractRequest():
-            return _recovery(wish, context, cluster)
+            return _recovery(request, context, cluster)
         case ExpireRequest() | PinRequest() | UnpinRequest():
-            pin = None if isinstance(wish, ExpireRequest) else isinstance(wish, PinRequest)
+            pin = None if isinstance(request, ExpireRequest) else isinstance(request, PinRequest)
             member = expiry_member(context.state, context.reports)
-            answer = ask(cluster, (member,), PlanExpiry(wish.label, pin, wish.second), _RESOLVE_LIMIT_S)[member]
+            answer = ask(cluster, (member,), PlanExpiry(request.label, pin, request.second), _RESOLVE_LIMIT_S)[member]
             check = _check("backup.expire" if pin is None else "backup.pin", member, answer)
-            return wish, (_of_second(check) if wish.second and not check.ok else check,)
+            return request, (_of_second(check) if request.second and not check.ok else check,)
         case CheckRequest():
             checks = [
                 *_access(context, cluster, context.policy.backup),
@@ -102,9 +102,9 @@ def examine(wish: requests.Request, context: RequestContext, cluster: ClusterAcc
                 *_archive(context, cluster, second=False),
             ]
             more = _archive(context, cluster, second=True) if context.state.backups.second else ()
-            return wish, (*checks, *map(_of_second, more))
+            return request, (*checks, *map(_of_second, more))
         case _:
-            return wish, ()
+            return request, ()
 
 
 def _check(code: str, member: str, answer: BackupAnswer, detail: str = "") -> Check:
@@ -174,26 +174,31 @@ def _archive(context: RequestContext, cluster: ClusterAccess, *, second: bool) -
         yield Check("backup.new_tablespace", "", False, f"the last window ends because {NEW_TABLESPACE}")
 
 
-def _bootstrap(wish: requests.Bootstrap, context: RequestContext, cluster: ClusterAccess) -> Examined:
-    wish, checks = replace(wish, plan=None), list[Check]()
-    if wish.stanza:
-        question = ResolveTarget(wish.stanza, wish.target, repository_time_s=wish.repository_time_s)
-        answer = ask(cluster, (wish.node,), question, _RESOLVE_LIMIT_S)[wish.node]
-        wish = replace(wish, plan=answer.plan)
-        checks += (*_planned(wish.node, answer, context.state), *_damaged(answer, allowed=wish.allow_damage))
-        if wish.with_config and all(check.ok for check in checks):
-            wish, more = _with_config(wish, answer, context, cluster)
+def _bootstrap(request: requests.Bootstrap, context: RequestContext, cluster: ClusterAccess) -> Examined:
+    request, checks = replace(request, plan=None), list[Check]()
+    if request.stanza:
+        question = ResolveTarget(request.stanza, request.target, repository_time_s=request.repository_time_s)
+        answer = ask(cluster, (request.node,), question, _RESOLVE_LIMIT_S)[request.node]
+        request = replace(request, plan=answer.plan)
+        checks += (*_planned(request.node, answer, context.state), *_damaged(answer, allowed=request.allow_damage))
+        if request.with_config and all(check.ok for check in checks):
+            request, more = _with_config(request, answer, context, cluster)
             checks += more
         elif answer.stored_config:
             detail = "the backup's cluster configuration is not used, because of --without-config"
             checks.append(Check("restore.config", "", True, detail))
-        if wish.plan is not None:
-            checks.append(_passwords_check(keeps=wish.keep_passwords))
-        citus = read_policy(wish.document).citus
-        if citus is not None and citus.group == COORDINATOR and wish.target.kind in {"time", "latest"} and wish.plan:
-            _, chosen = chosen_point(context.state, cluster, wish.node, question)
+        if request.plan is not None:
+            checks.append(_passwords_check(keeps=request.keep_passwords))
+        citus = read_policy(request.document).citus
+        if (
+            citus is not None
+            and citus.group == COORDINATOR
+            and request.target.kind in {"time", "latest"}
+            and request.plan
+        ):
+            _, chosen = chosen_point(context.state, cluster, request.node, question)
             checks.append(chosen if chosen.ok else not_verified(chosen.code, chosen.candidate, chosen.detail))
-    return wish, (*_access(context, cluster, read_policy(wish.document).backup), *checks)
+    return request, (*_access(context, cluster, read_policy(request.document).backup), *checks)
 
 
 def _passwords_check(*, keeps: bool) -> Check:
@@ -207,79 +212,81 @@ def _passwords_check(*, keeps: bool) -> Check:
 
 
 def _with_config(
-    wish: requests.Bootstrap, answer: BackupAnswer, context: RequestContext, cluster: ClusterAccess
+    request: requests.Bootstrap, answer: BackupAnswer, context: RequestContext, cluster: ClusterAccess
 ) -> tuple[requests.Bootstrap, tuple[Check, ...]]:
     """Take the configuration from the backup, and check it like that of node.yml."""
-    assert wish.plan is not None
-    backup = f"backup {wish.plan.backup.label}"
+    assert request.plan is not None
+    backup = f"backup {request.plan.backup.label}"
     try:
-        document, omitted = stored_config.restored(answer.stored_config, wish.document)
+        document, omitted = stored_config.restored(answer.stored_config, request.document)
     except ValueError as error:
-        return wish, (Check("restore.config", "", False, f"{backup} {error}"),)
+        return request, (Check("restore.config", "", False, f"{backup} {error}"),)
     notes = [f"uses the cluster configuration of {backup}"]
     if omitted:
         notes.append(f"an unencrypted repository does not store {', '.join(omitted)}")
     if not answer.has_second and (single := merged(document, {"backup": {"second": None}})) != document:
         document, notes = single, [*notes, "backup.second is off, because node.yml has one repository"]
-    tried = cluster.ask(wish.node, Examine(document, wish.document), EXAMINE_LIMIT_S)
+    tried = cluster.ask(request.node, Examine(document, request.document), EXAMINE_LIMIT_S)
     objection = tried.reason if isinstance(tried, Unanswered) else "; ".join(tried.problems) or tried.untried
-    restored = replace(wish, document=document, objection=objection)
+    restored = replace(request, document=document, objection=objection)
     failed = tuple(check for check in bootstrap_checks(restored, context) if not check.ok)
-    return wish if failed else restored, (Check("restore.config", "", True, "; ".join(notes)), *failed)
+    return request if failed else restored, (Check("restore.config", "", True, "; ".join(notes)), *failed)
 
 
-def _reinit(wish: requests.Reinit, context: RequestContext, cluster: ClusterAccess) -> Examined:
+def _reinit(request: requests.Reinit, context: RequestContext, cluster: ClusterAccess) -> Examined:
     if not (enabled := enabled_check(context)).ok:
-        return wish, (enabled,)
+        return request, (enabled,)
     flushed = _despite_backlog(_flushed(context, cluster), "the member waits for it")
-    question = ResolveTarget(context.state.backups.stanza, Target(), wish.delta)
-    answer = ask(cluster, (wish.member,), question, _RESOLVE_LIMIT_S)[wish.member]
-    return replace(wish, plan=answer.plan), (flushed, *_planned(wish.member, answer, context.state))
+    question = ResolveTarget(context.state.backups.stanza, Target(), request.delta)
+    answer = ask(cluster, (request.member,), question, _RESOLVE_LIMIT_S)[request.member]
+    return replace(request, plan=answer.plan), (flushed, *_planned(request.member, answer, context.state))
 
 
-def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAccess) -> Examined:
+def _restore(request: RestoreRequest, context: RequestContext, cluster: ClusterAccess) -> Examined:
     state, copy = context.state, context.state.backups.open_copy
     until_s = time.monotonic() + requests.REPOSITORY_WAIT_S - _PROBE_LIMIT_S
-    leads = wish.covers_groups(state) and not wish.share.relayed
+    leads = request.covers_groups(state) and not request.share.relayed
     flushed = list(undo_point(state, cluster)) if leads else []
-    archives = [_flushed(context, cluster), *([_flushed(context, cluster, second=True)] if wish.second else [])]
+    archives = [_flushed(context, cluster), *([_flushed(context, cluster, second=True)] if request.second else [])]
     current = state.appointment.timeline if state.appointment is not None else 0
     # In a Citus group, the option consents to something else.
     is_citus_group = bool(linked_groups(state)) and not is_removed(state)
     can_give_up = not is_citus_group
-    if wish.from_open or wish.target.kind != "latest" or wish.target.timeline not in {0, current}:
+    if request.from_open or request.target.kind != "latest" or request.target.timeline not in {0, current}:
         effect = "writes stay stopped until the primary has archived its WAL"
         flushed = [_despite_backlog(each, effect) for each in flushed]
-        if not (can_give_up and wish.allow_data_loss):  # an archive that has just died looks like a slow one
+        if not (can_give_up and request.allow_data_loss):  # an archive that has just died looks like a slow one
             archives = [_despite_backlog(each, effect) for each in archives]
     if can_give_up:
         # Only the first repository must have the primary's last WAL when it stops.
-        wish = replace(wish, unarchived=wish.allow_data_loss and not archives[0].ok)
-        archives = [_despite_failure(each, allowed=wish.allow_data_loss) for each in archives]
+        request = replace(request, unarchived=request.allow_data_loss and not archives[0].ok)
+        archives = [_despite_failure(each, allowed=request.allow_data_loss) for each in archives]
     flushed += archives
     if leads:
-        stanza = state.backups.of(second=wish.second).stanza
-        point, chosen = chosen_point(state, cluster, candidates(wish, context)[0], ResolveTarget(stanza, wish.target))
+        stanza = state.backups.of(second=request.second).stanza
+        point, chosen = chosen_point(
+            state, cluster, candidates(request, context)[0], ResolveTarget(stanza, request.target)
+        )
         flushed.append(chosen)
         if point is None:
-            return wish, tuple(flushed)
-        wish = replace(wish, point=point, target=replace(point.target(COORDINATOR), backup=wish.target.backup))
-    if wish.from_open and copy is not None and (plan := copy.plan) is not None:
+            return request, tuple(flushed)
+        request = replace(request, point=point, target=replace(point.target(COORDINATOR), backup=request.target.backup))
+    if request.from_open and copy is not None and (plan := copy.plan) is not None:
         known = (each for part in state.backups.repositories if part.stanza == plan.stanza for each in part.damage)
         damage = tuple(each for each in known if each.name == plan.backup.label)
         member, answer, checks = copy.member, BackupAnswer(plan=plan, damage=damage), list[Check]()
     else:
-        question = ResolveTarget(state.backups.of(second=wish.second).stanza, wish.target, wish.delta)
-        member, answer, checks = _resolved(question, candidates(wish, context), context, cluster)
+        question = ResolveTarget(state.backups.of(second=request.second).stanza, request.target, request.delta)
+        member, answer, checks = _resolved(question, candidates(request, context), context, cluster)
     if answer.plan is None:
-        return wish, (*checks, *flushed)
-    loss = Check("restore.loss", "", True, _given_up(answer.plan, state, member, wish))
+        return request, (*checks, *flushed)
+    loss = Check("restore.loss", "", True, _given_up(answer.plan, state, member, request))
     end = Position(answer.plan.timeline, answer.plan.target.lsn or answer.plan.end_lsn)
-    unproven = wish.allow_damage or wish.unarchived
-    return replace(wish, member=member, plan=answer.plan), (
+    unproven = request.allow_damage or request.unarchived
+    return replace(request, member=member, plan=answer.plan), (
         *flushed,
         *checks,
-        *_damaged(answer, allowed=wish.allow_damage),
+        *_damaged(answer, allowed=request.allow_damage),
         *ways_back(answer.plan, member, context, cluster, unproven=unproven, until_s=until_s),
         *withdrawal_checks(state, member, end, cluster),
         *starts_alone(state, context.policy),
@@ -287,30 +294,32 @@ def _restore(wish: RestoreRequest, context: RequestContext, cluster: ClusterAcce
     )
 
 
-def _recovery(wish: RecoveryRequest, context: RequestContext, cluster: ClusterAccess) -> Examined:
-    state, selection, checks = context.state, wish.selection, list[Check]()
+def _recovery(request: RecoveryRequest, context: RequestContext, cluster: ClusterAccess) -> Examined:
+    state, selection, checks = context.state, request.selection, list[Check]()
     if selection.into and (primary := state.primary):
         answer = ask(cluster, (primary,), CheckNewDatabase(selection.into), _PROBE_LIMIT_S)[primary]
         parts = "foreign keys, triggers and rules" if selection.tables else "publications, subscriptions and pg_cron"
         checks.append(_check("extract.into", primary, answer, f"{answer.detail}, without tablespaces, {parts}"))
         if answer.problem:
-            return wish, tuple(checks)
-    elif isinstance(wish, ExtractRequest):
+            return request, tuple(checks)
+    elif isinstance(request, ExtractRequest):
         lacks = "large objects" if selection.tables else "the rows of materialized views"
         checks.append(Check("extract.into", "", True, f"a file lacks {lacks}, which --into keeps"))
-    flushed = _flushed(context, cluster, second=wish.second)
+    flushed = _flushed(context, cluster, second=request.second)
     if not flushed.ok:  # only the newest commits need that
-        needed = wish.target.kind == "latest" and not isinstance(wish, FindRequest)
+        needed = request.target.kind == "latest" and not isinstance(request, FindRequest)
         detail = f"new WAL is missing: {flushed.detail}{'; name a time with --to instead of --latest' * needed}"
         flushed = replace(flushed, ok=not needed, detail=detail, warning=not needed)
     checks.append(flushed)
-    if isinstance(wish, FindRequest):
-        return wish, tuple(checks)
-    question = ResolveTarget(state.backups.of(second=wish.second).stanza, wish.target, database=selection.database)
-    question = replace(question, moves_copy=isinstance(wish, OpenRequest))
-    member, answer, planned = _resolved(question, members_for(wish, context), context, cluster)
+    if isinstance(request, FindRequest):
+        return request, tuple(checks)
+    question = ResolveTarget(
+        state.backups.of(second=request.second).stanza, request.target, database=selection.database
+    )
+    question = replace(question, moves_copy=isinstance(request, OpenRequest))
+    member, answer, planned = _resolved(question, members_for(request, context), context, cluster)
     damaged = _damaged(answer, allowed=selection.allow_damage)
-    return replace(wish, member=member, plan=answer.plan), (*checks, *planned, *damaged)
+    return replace(request, member=member, plan=answer.plan), (*checks, *planned, *damaged)
 
 
 def _resolved(
@@ -401,9 +410,9 @@ def _estimate(plan: RestorePlan, state: ClusterState) -> str:
     return f"takes about {span(drill.seconds * plan.backup.size_bytes / drill.size_bytes)}, going by the last drill"
 
 
-def _given_up(plan: RestorePlan, state: ClusterState, member: str, wish: RestoreRequest) -> str:
-    directory = f"the data directory of {member} is overwritten at once; " if wish.delta else ""
-    kept = "only the archived part of " if wish.unarchived else ""
+def _given_up(plan: RestorePlan, state: ClusterState, member: str, request: RestoreRequest) -> str:
+    directory = f"the data directory of {member} is overwritten at once; " if request.delta else ""
+    kept = "only the archived part of " if request.unarchived else ""
     timeline = state.appointment.timeline if state.appointment is not None else 0
     lost = f"every commit after {target_in_words(plan.target)}"
     if plan.timeline != timeline or plan.target.kind == "latest":

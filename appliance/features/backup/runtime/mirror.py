@@ -60,43 +60,52 @@ class Mirror(ArchiveWatch):
         own = Alert("backup.repository", f"cannot archive to the second backup repository: {problem}", hint)
         return super().alerts or (own,) * bool(problem)
 
-    def _listing(self, shown: NodeSnapshot) -> Listing:
-        listing, at = super()._listing(shown), self._current(shown)
+    def _listing(self, snapshot: NodeSnapshot) -> Listing:
+        listing, at = super()._listing(snapshot), self._current(snapshot)
         return listing if at is None else replace(listing, settled_lsn=at.segment * at.history.segment_bytes)
 
-    def _current(self, shown: NodeSnapshot) -> _Position | None:
-        at, held, backups = self._position, shown.state.appointment, shown.state.backups
-        valid = at and held and backups.catalog and (at.stanza, at.history.timeline) == (backups.stanza, held.timeline)
-        return at if valid and is_primary(shown) else None
+    def _current(self, snapshot: NodeSnapshot) -> _Position | None:
+        at, appointment, backups = self._position, snapshot.state.appointment, snapshot.state.backups
+        valid = (
+            at
+            and appointment
+            and backups.catalog
+            and (at.stanza, at.history.timeline) == (backups.stanza, appointment.timeline)
+        )
+        return at if valid and is_primary(snapshot) else None
 
     def _archived_lsn(self) -> int:
-        return at.segment * at.history.segment_bytes if (at := self._current(self._shown)) else 0
+        return at.segment * at.history.segment_bytes if (at := self._current(self._snapshot)) else 0
 
     def _is_archived(self, name: str, segment_bytes: int, /) -> bool:
         return self._archived_lsn() > (segment_start(name, segment_bytes) or 0)
 
     def _is_settled(self, name: str, segment_bytes: int, /) -> bool:
         """Other members tell a gap from a push in progress only by the catalog, so have it listed."""
-        shown = self._shown
-        if (listing_of(shown.state, shown.reports).settled_lsn or 0) > (segment_start(name, segment_bytes) or 0):
+        snapshot = self._snapshot
+        if (listing_of(snapshot.state, snapshot.reports).settled_lsn or 0) > (segment_start(name, segment_bytes) or 0):
             return True
         if self._is_archived(name, segment_bytes):
             self._checked_s = -IDLE_LIST_EVERY_S
         return False
 
     def push_new(self) -> None:
-        shown = self._shown
-        catalog, instance, self._position = shown.state.backups.catalog, shown.seen.instance, self._current(shown)
-        if not is_primary(shown) or instance is None or catalog is None or catalog.timeline != instance.timeline:
+        snapshot = self._snapshot
+        catalog, instance, self._position = (
+            snapshot.state.backups.catalog,
+            snapshot.observation.instance,
+            self._current(snapshot),
+        )
+        if not is_primary(snapshot) or instance is None or catalog is None or catalog.timeline != instance.timeline:
             self._mirror_problem = ""
             return
         self._round_s = boottime_s()
         try:
             prepare(self._context.config, second=True)
-            at = self._position = self._position or self._first_position(shown, catalog, instance.lsn)
+            at = self._position = self._position or self._first_position(snapshot, catalog, instance.lsn)
             size = at.history.segment_bytes
             new = range(max(at.segment, catalog.archived_lsn // size), instance.lsn // size)
-            wanted = takewhile(lambda _: self._current(self._shown), new)
+            wanted = takewhile(lambda _: self._current(self._snapshot), new)
             for segment, _ in in_order(partial(self._copy, at), wanted, self._at_once(size)):
                 self._position = replace(at, segment=segment + 1)
             self._mirror_problem = ""
@@ -107,11 +116,11 @@ class Mirror(ArchiveWatch):
         finally:
             self._round_s = None
 
-    def _first_position(self, shown: NodeSnapshot, catalog: Catalog, lsn: int) -> _Position:
+    def _first_position(self, snapshot: NodeSnapshot, catalog: Catalog, lsn: int) -> _Position:
         """Push the history files first. A placeholder must not replace the file of a timeline that was opened."""
-        context, listing = self._context, listing_of(shown.state, shown.reports)
-        opened = {each.number for each in shown.state.timelines if each.switch_lsn is not None}
-        assigned = {each.number for each in shown.state.timelines}
+        context, listing = self._context, listing_of(snapshot.state, snapshot.reports)
+        opened = {each.number for each in snapshot.state.timelines if each.switch_lsn is not None}
+        assigned = {each.number for each in snapshot.state.timelines}
         for number in sorted(real_histories(context.wal_dir, 0) | (assigned - opened), reverse=True):
             if number <= listing.timeline:
                 self._push(listing.stanza, history_path(context.wal_dir, number).name)
@@ -120,13 +129,13 @@ class Mirror(ArchiveWatch):
         segment = catalog.archived_lsn // size or lsn // size - 1
         return _Position(listing.stanza, History(listing.timeline, listing.forks or (), size), segment)
 
-    def _fill_gaps(self, shown: NodeSnapshot, now_s: float) -> None:
-        super()._fill_gaps(shown, now_s)
-        at, backups = self._current(shown), shown.state.backups
+    def _fill_gaps(self, snapshot: NodeSnapshot, now_s: float) -> None:
+        super()._fill_gaps(snapshot, now_s)
+        at, backups = self._current(snapshot), snapshot.state.backups
         if at is None or backups.catalog is None or now_s - self._refilled_s < _RETRY_S:
             return
         self._refilled_s, size, damaged = now_s, at.history.segment_bytes, {each.name for each in backups.damage}
-        windows = (self._context.shown.state.backups.catalog or Catalog(0, 0.0)).windows
+        windows = (self._context.snapshot.state.backups.catalog or Catalog(0, 0.0)).windows
         parts = (
             (max(g.start_lsn, w.start_lsn), min(g.end_lsn, w.end_lsn)) for g in backups.catalog.gaps for w in windows
         )
@@ -143,7 +152,7 @@ class Mirror(ArchiveWatch):
         )
 
     def _from_first(self, at: _Position, segment: int) -> bool:
-        first, site, size = self._context.shown.state.backups, self._context.site, at.history.segment_bytes
+        first, site, size = self._context.snapshot.state.backups, self._context.site, at.history.segment_bytes
         catalog = first.catalog or Catalog(0, 0.0)
         listed = any(each.start_lsn // size <= segment < each.end_lsn // size for each in catalog.windows)
         if not (listed or segment * size >= catalog.archived_lsn) or boottime_s() - self._first_failed_s < _RETRY_S:

@@ -49,14 +49,14 @@ class BackupServer:
             self._stop()
             write_atomically(files[0], certificate)
             write_atomically(files[1], key)
-            listen, stanza = split_address(config.raft.listen)[0], self._context.shown.state.backups.stanza
+            listen, stanza = split_address(config.raft.listen)[0], self._context.snapshot.state.backups.stanza
             job = self._context.start(
                 "server", Serve(stanza, member, listen, port, str(config.tls.ca), *map(str, files))
             )
             job.make_adoptable(operation, member)
             self._running = operation, member, job
             while why := why_unreachable(join_address(host, port)):
-                seen = job.look()
+                seen = job.poll()
                 if not seen.running or time.monotonic() > until_s:
                     raise PostgresError(
                         f"its pgBackRest server does not listen on backup.port {port}: {seen.error or why}"
@@ -65,17 +65,17 @@ class BackupServer:
         return Server(host, port, certificate, str(site.config_file), site.data_dir, site.socket_dir, site.port)
 
     def step(self) -> None:
-        shown = self._context.shown
-        if shown.seen.contact_s is None or not self._context.is_current(shown):
+        snapshot = self._context.snapshot
+        if snapshot.observation.contact_s is None or not self._context.is_current(snapshot):
             return  # the log may not have been replayed up to an adopted server's operation yet
         with self._lock:
             if self._running is not None and not self._is_wanted(*self._running[:2]):
                 self._stop()
 
     def _is_wanted(self, operation: str, member: str) -> bool:
-        shown = self._context.shown
-        found = shown.state.running_task()
-        if found is None or found.task is None or shown.state.primary != shown.node:
+        snapshot = self._context.snapshot
+        found = snapshot.state.running_task()
+        if found is None or found.task is None or snapshot.state.primary != snapshot.node:
             return False
         return (found.id, found.kind, found.task.member) == (operation, OperationKind.BACKUP, member)
 

@@ -61,16 +61,18 @@ class BackupService(Service):
         with suppress(PostgresError):  # reported as an alert while backups are enabled
             prepare(node.config)
 
-    def plan(self, shown: NodeSnapshot) -> Iterator[Job]:
-        self._enabled = shown.policy.backup.enabled
-        self._had_stanza |= bool(shown.state.backups.stanza)  # an upgrade removes it, but a child may be left to stop
+    def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
+        self._enabled = snapshot.policy.backup.enabled
+        self._had_stanza |= bool(
+            snapshot.state.backups.stanza
+        )  # an upgrade removes it, but a child may be left to stop
         if self._had_stanza and self.node.config.role is not NodeRole.WITNESS:
-            job = partial(Job, key=shown.state, autonomous=True)
+            job = partial(Job, key=snapshot.state, autonomous=True)
             yield job("tasks", partial(self._run, "tasks", self._step), _TASKS_LIMIT_S)
             yield job("catalog", partial(self._run, "catalog", self._archive.step), _CATALOG_LIMIT_S)
-            if stanza := offered_stanza(shown):
+            if stanza := offered_stanza(snapshot):
                 yield Job("share", lambda _: share(self._context), _TASKS_LIMIT_S, stanza)
-            self._mirror = (self._mirror or Mirror(self._context)) if shown.state.backups.second else None
+            self._mirror = (self._mirror or Mirror(self._context)) if snapshot.state.backups.second else None
             if self._mirror is None:
                 self._failures |= {"second catalog": "", "mirror": ""}
                 return
@@ -113,7 +115,7 @@ class BackupService(Service):
             self._tasks.step()
         finally:
             self._server.step()
-            if self._context.shown.policy.backup.enabled:
+            if self._context.snapshot.policy.backup.enabled:
                 drop_wal(self._context)
 
     def answer(self, peer: str, question: BackupQuestion) -> BackupAnswer | bytes:  # noqa: C901
@@ -135,7 +137,7 @@ class BackupService(Service):
                 case ResolveTarget():
                     return self._resolve(question)
                 case PlanExpiry(label, pin, second):
-                    snapshot = of_repository(self._context.shown, second=second)
+                    snapshot = of_repository(self._context.snapshot, second=second)
                     spec = replace(expiry_of(snapshot, self._context.clock, label), dry_run=True)
                     result = self._context.query(spec if pin is None else Pin(spec, pin), QUERY_LIMIT_S)
                     return (
@@ -183,7 +185,7 @@ class BackupService(Service):
         return BackupAnswer(detail=version, code="" if context.config.tls is not None else "backup.no_tls")
 
     def _flush(self, question: FlushArchive) -> BackupAnswer:
-        if not is_primary(self._context.shown):
+        if not is_primary(self._context.snapshot):
             raise PostgresError("is not running as the primary")
         if (archive := self._mirror if question.second else self._archive) is None:
             raise PostgresError("does not use the second repository yet; try again")
@@ -193,15 +195,15 @@ class BackupService(Service):
             return BackupAnswer(str(error), "archive.lagging" if isinstance(error, BacklogError) else "archive.failing")
         if not question.relist:
             return BackupAnswer(detail=detail)
-        idle = self._context.shown.state.running_task() is None  # a task may be writing or removing files
+        idle = self._context.snapshot.state.running_task() is None  # a task may be writing or removing files
         found = archive.relist(QUERY_LIMIT_S, _CHECK_READS_S if idle else 0.0)
         return BackupAnswer(detail=f"{detail}; {found.message}", catalog=found.catalog, damage=found.damage)
 
     def _resolve(self, question: ResolveTarget) -> BackupAnswer:
         prepare_for(self._context.config, question.stanza)
-        shown = of_repository(self._context.shown, second=question.stanza.endswith(SECOND_SUFFIX))
+        snapshot = of_repository(self._context.snapshot, second=question.stanza.endswith(SECOND_SUFFIX))
         wanted = question.target.timeline
-        listing = listing_of(shown.state, shown.reports)
+        listing = listing_of(snapshot.state, snapshot.reports)
         if question.stanza != listing.stanza or wanted not in {0, listing.timeline}:
             listing = Listing(question.stanza, wanted)
         result = self._context.query(

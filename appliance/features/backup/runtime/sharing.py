@@ -16,24 +16,24 @@ _STANZA = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}")
 _RETRY_S = 60.0
 
 
-def offered_stanza(shown: NodeSnapshot) -> str:
+def offered_stanza(snapshot: NodeSnapshot) -> str:
     """Return the other site's stanza if this node should try to share it."""
-    peer, state = shown.seen.linked.site.peer, shown.state
-    if peer is None or state.leader != shown.node:
+    peer, state = snapshot.observation.linked.site.peer, snapshot.state
+    if peer is None or state.leader != snapshot.node:
         return ""
     if peer.stanza == state.backups.stanza:
         return "" if state.backups.shared else peer.stanza
     usable = state.standby_leader is not None and peer.windows and peer.archived and _STANZA.fullmatch(peer.stanza)
-    return peer.stanza if usable and shown.policy.backup.enabled else ""
+    return peer.stanza if usable and snapshot.policy.backup.enabled else ""
 
 
 def share(context: Context) -> float:
     """Return the seconds until the next attempt."""
-    shown = context.shown
-    stanza, peer, site = offered_stanza(shown), shown.seen.linked.site.peer, shown.state.site
+    snapshot = context.snapshot
+    stanza, peer, site = offered_stanza(snapshot), snapshot.observation.linked.site.peer, snapshot.state.site
     with suppress(PostgresError):  # another passphrase makes it a separate repository
-        if stanza and peer and site and (stanza == shown.state.backups.stanza or _is_here(context, peer)):
-            context.propose(ShareStanza(stanza, site.term.number, shown.wall_time))
+        if stanza and peer and site and (stanza == snapshot.state.backups.stanza or _is_here(context, peer)):
+            context.propose(ShareStanza(stanza, site.term.number, snapshot.wall_time))
             return 1.0
     return _RETRY_S
 
@@ -41,7 +41,7 @@ def share(context: Context) -> float:
 def _is_here(context: Context, peer: Progress) -> bool:
     """Every member must see it. An old copy of the repository lacks the newest WAL."""
     assert peer.archived is not None
-    members = context.shown.state.members.values()
+    members = context.snapshot.state.members.values()
     names = tuple(each.name for each in members if each.role is not NodeRole.WITNESS and each.maintenance is None)
     if any(each.problem for each in ask(context.cluster, names, FindStanza(peer.stanza), QUERY_LIMIT_S).values()):
         return False

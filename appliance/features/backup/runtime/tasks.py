@@ -91,10 +91,10 @@ class TaskRunner:
         return self._run is not None or self._removal.running
 
     def step(self) -> None:
-        shown = self._context.shown
-        operation, key = _assigned(shown)
+        snapshot = self._context.snapshot
+        operation, key = _assigned(snapshot)
         if (job := self._adopted) is not None:
-            if shown.seen.contact_s is None or not self._context.is_current(shown):
+            if snapshot.observation.contact_s is None or not self._context.is_current(snapshot):
                 return  # the log may not have been replayed up to the job's operation yet
             self._run, self._adopted = _Run(key if job.label == self._label(key) else job.label, operation, job), None
         run = self._run
@@ -106,17 +106,17 @@ class TaskRunner:
                 run.job.kill()
             self._run = run = None
         waits = self._removal.running and (operation is None or operation.kind is not OperationKind.BACKUP)
-        idle = run is None and not waits and self._context.is_current(shown)
-        if idle and operation is not None and _may_start(shown, operation):
+        idle = run is None and not waits and self._context.is_current(snapshot)
+        if idle and operation is not None and _may_start(snapshot, operation):
             self._leftovers |= operation.kind is not OperationKind.BACKUP
-            self._run = run = self._start(shown, operation, key)
-        elif idle and operation is None and self._leftovers and _may_clean(shown) and not self._keeps_copy(shown):
+            self._run = run = self._start(snapshot, operation, key)
+        elif idle and operation is None and self._leftovers and _may_clean(snapshot) and not self._keeps_copy(snapshot):
             self._run = run = self._clean_up(key)
         self.progress = None
         if run is not None:
             self._watch(run)
-        if self._context.is_current(shown):
-            keeper.tidy(self._context, shown, operation, self._removal)
+        if self._context.is_current(snapshot):
+            keeper.tidy(self._context, snapshot, operation, self._removal)
 
     def _label(self, key: tuple[object, ...]) -> tuple[object, ...]:
         """A job is not adopted after node.yml has got another repository or data directory."""
@@ -124,34 +124,34 @@ class TaskRunner:
         places = config.backup and (config.backup.repository, config.backup.second), config.postgresql.data_dir
         return *key, zlib.crc32(ascii(places).encode())
 
-    def _start(self, shown: NodeSnapshot, operation: Operation, key: tuple[object, ...]) -> _Run:
+    def _start(self, snapshot: NodeSnapshot, operation: Operation, key: tuple[object, ...]) -> _Run:
         run = _Run(key, operation)
         try:
-            plan, second = operation.task and operation.task.plan, shown.state.backups.task_in_second
+            plan, second = operation.task and operation.task.plan, snapshot.state.backups.task_in_second
             prepare(self._context.config, second=plan.stanza.endswith(SECOND_SUFFIX) if plan else second)
-            dump = next((a for a in shown.state.backups.artifacts if a.operation == operation.id and a.files), None)
-            if dump is not None and dump.member != shown.node:
+            dump = next((a for a in snapshot.state.backups.artifacts if a.operation == operation.id and a.files), None)
+            if dump is not None and dump.member != snapshot.node:
                 run.fetching, run.fetch_began_s = True, boottime_s()
                 self._context.run_once("transfer", partial(self._fetch, run, dump), _TRANSFER_LIMIT_S)
             elif operation.kind in RECOVERY_TASKS:
-                run.job = self._context.start(_JOB, _recovery_spec(shown, operation))
+                run.job = self._context.start(_JOB, _recovery_spec(snapshot, operation))
             else:
-                run.job = self._context.start(_JOB, self._spec(of_repository(shown, second=second), operation))
+                run.job = self._context.start(_JOB, self._spec(of_repository(snapshot, second=second), operation))
                 run.job.make_adoptable(*self._label(key))
         except (PostgresError, OSError) as error:
             self._fail(run, str(error), 0.0)
         return run
 
-    def _keeps_copy(self, shown: NodeSnapshot) -> bool:
+    def _keeps_copy(self, snapshot: NodeSnapshot) -> bool:
         """Return whether a restore has failed, and left a copy with which the next one continues."""
         place, restores = self._context.site.restored_dir, OperationKind.RESTORE
         place = new_copy(place) if is_offered(place) else place
-        last = next((each for each in reversed(shown.state.operations) if each.kind is restores), None)
+        last = next((each for each in reversed(snapshot.state.operations) if each.kind is restores), None)
         if last is None or last.task is None or last.task.delta or not place.exists():
             return False
         recent = boottime_s() - self._restored_s < _COPY_KEPT_S
         has_space = all(map(available_bytes, (place, *storage_links(place))))
-        return (last.phase, last.target) == (Phase.FAILED, shown.node) and recent and has_space
+        return (last.phase, last.target) == (Phase.FAILED, snapshot.node) and recent and has_space
 
     def _clean_up(self, key: tuple[object, ...]) -> _Run | None:
         site = self._context.site
@@ -161,8 +161,8 @@ class TaskRunner:
             return None
         return _Run(key, None, self._context.start(_JOB, specs.CleanUp()))
 
-    def _spec(self, shown: NodeSnapshot, operation: Operation) -> specs.Spec:
-        state, task, listing = shown.state, operation.task, listing_of(shown.state, shown.reports)
+    def _spec(self, snapshot: NodeSnapshot, operation: Operation) -> specs.Spec:
+        state, task, listing = snapshot.state, operation.task, listing_of(snapshot.state, snapshot.reports)
         assert task is not None
         if operation.kind is OperationKind.DRILL:
             return specs.Drill(listing)
@@ -171,12 +171,12 @@ class TaskRunner:
             incarnation, allowed = new_incarnation(state.recovery.number), state.backups.damage_allowed
             return specs.Stage(operation.id, task.plan, task.timeline, incarnation, task.delta, allowed)
         if operation.kind is OperationKind.EXPIRE:
-            return expiry_of(shown, self._context.clock, task.key)
+            return expiry_of(snapshot, self._context.clock, task.key)
         if operation.kind in {OperationKind.PIN, OperationKind.UNPIN}:
-            return specs.Pin(expiry_of(shown, self._context.clock, task.key), operation.kind is OperationKind.PIN)
+            return specs.Pin(expiry_of(snapshot, self._context.clock, task.key), operation.kind is OperationKind.PIN)
         if operation.kind is OperationKind.BACKUP_VERIFY:
             return specs.Verify(listing)
-        expiry = expiry_of(shown, self._context.clock)
+        expiry = expiry_of(snapshot, self._context.clock)
         spec = specs.TakeBackup(
             listing,
             task.key,
@@ -187,7 +187,7 @@ class TaskRunner:
             boot_unix_s=expiry.boot_unix_s,
             document=state.config.document,
         )
-        if state.primary == shown.node:
+        if state.primary == snapshot.node:
             return spec
         tls = self._context.config.tls
         if tls is None:
@@ -209,7 +209,7 @@ class TaskRunner:
             if run.fetch_problem:
                 self._fail(run, run.fetch_problem, 0.0)
             else:
-                run.job = self._context.start(_JOB, _recovery_spec(self._context.shown, operation))
+                run.job = self._context.start(_JOB, _recovery_spec(self._context.snapshot, operation))
             run.fetching = False
 
     def _watch_copy(self, run: _Run, operation: Operation, job: Job) -> None:
@@ -217,10 +217,10 @@ class TaskRunner:
         restores = operation.kind is OperationKind.RESTORE
         if not restores and operation.kind is not OperationKind.DRILL:
             return
-        site, seen = self._context.site, job.look()
+        site, seen = self._context.site, job.poll()
         copy = new_copy(site.restored_dir if restores else site.drill_dir)
         self._restored_s = boottime_s() if restores else self._restored_s
-        beside_server = seen.running and self._context.shown.seen.postmaster is not None and copy.exists()
+        beside_server = seen.running and self._context.snapshot.observation.postmaster is not None and copy.exists()
         if beside_server and any(
             _is_filling(place, seen.done_bytes or 0, seen.total_bytes or 0) for place in (copy, *storage_links(copy))
         ):
@@ -237,7 +237,7 @@ class TaskRunner:
         killed = cause is Failure.KILLED or KILLED.search(error)
         if run.restarts >= _RESTARTS or not killed:
             return False
-        self._run = self._start(self._context.shown, run.operation, run.key)
+        self._run = self._start(self._context.snapshot, run.operation, run.key)
         self._run.restarts = run.restarts + 1
         return True
 
@@ -257,7 +257,7 @@ class TaskRunner:
         elif run.operation is not None and run.job is not None:
             self._watch_copy(run, run.operation, run.job)
         if run.job is not None:
-            seen = run.job.look()
+            seen = run.job.poll()
             if seen.running:
                 kind = "cleanup" if run.operation is None else run.operation.kind.value
                 self.progress = JobSeen(
@@ -281,7 +281,7 @@ class TaskRunner:
                 run.outcome = _succeeded(run.operation, self._context.result(_JOB))
             elif not self._restarts(run, seen.error or "", seen.cause):
                 self._fail(run, seen.error or "no reason was given", seen.seconds, seen.cause)
-        joint = self._context.shown.state.joint
+        joint = self._context.snapshot.state.joint
         waits = isinstance(run.outcome, RestoreStaged) and joint and not joint.ended and joint.standing.waiting
         if run.outcome is not None and boottime_s() >= run.report_s and not waits:
             self._context.propose(run.outcome)
@@ -290,7 +290,7 @@ class TaskRunner:
     def _fail(self, run: _Run, error: str, seconds: float, cause: Failure | None = None) -> None:
         assert run.operation is not None
         untouched = "; the cluster keeps its data" if run.operation.kind is OperationKind.RESTORE else ""
-        error = for_second(error) if self._context.shown.state.backups.task_in_second else error
+        error = for_second(error) if self._context.snapshot.state.backups.task_in_second else error
         attempt = Attempt(False, wall_s(), seconds, f"{self._context.config.name}: {error}{untouched}")
         run.outcome = EndTask(run.operation.id, attempt)
         if cause is not None:
@@ -315,16 +315,18 @@ def _needs_primary(operation: Operation) -> bool:
     return loads or operation.kind is OperationKind.BACKUP
 
 
-def _recovery_spec(shown: NodeSnapshot, operation: Operation) -> specs.RecoverySpec:
-    task, selection = operation.task, shown.state.backups.selection
+def _recovery_spec(snapshot: NodeSnapshot, operation: Operation) -> specs.RecoverySpec:
+    task, selection = operation.task, snapshot.state.backups.selection
     if task is None or task.plan is None:
-        own = of_repository(shown, second=shown.state.backups.task_in_second)
+        own = of_repository(snapshot, second=snapshot.state.backups.task_in_second)
         return specs.Find(operation.id, listing_of(own.state, own.reports), selection)
     if operation.kind is OperationKind.OPEN:
         return specs.Open(task.plan, selection, task.timeline)
     if task.member:
         return specs.Dump(operation.id, task.plan, selection)
-    disks = (seen.report.storage.data for seen in shown.reports.values() if seen.report.storage and seen.report.running)
+    disks = (
+        seen.report.storage.data for seen in snapshot.reports.values() if seen.report.storage and seen.report.running
+    )
     # The primary ends a session that is about to fill its own disk or a standby's.
     spare = (
         most_data_bytes(spare_bytes(disk.free_bytes or 0, disk.total_bytes), compresses=disk.compresses)
@@ -335,25 +337,25 @@ def _recovery_spec(shown: NodeSnapshot, operation: Operation) -> specs.RecoveryS
 
 
 def _kept(context: Context, operation: Operation, result: specs.Result) -> KeepArtifact:
-    shown = context.shown
-    now_s = context.clock.now_s(shown) or wall_s()
-    selection = shown.state.backups.selection
-    artifact = Artifact(operation.id, "files", shown.node, now_s + selection.keep_s, result.files)
+    snapshot = context.snapshot
+    now_s = context.clock.now_s(snapshot) or wall_s()
+    selection = snapshot.state.backups.selection
+    artifact = Artifact(operation.id, "files", snapshot.node, now_s + selection.keep_s, result.files)
     if result.dsn:
         artifact = replace(artifact, kind="copy", plan=result.plan, database=selection.database, dsn=result.dsn)
     return KeepArtifact(artifact, result.message)
 
 
-def expiry_of(shown: NodeSnapshot, clock: MajorityClock, label: str = "") -> specs.Expire:
-    keep_days, retired = shown.policy.backup.keep_days, shown.state.backups.retired
-    stanzas = tuple(old.name for old in retired if clock.has_reached(shown, old.since_s + keep_days * 86400))
+def expiry_of(snapshot: NodeSnapshot, clock: MajorityClock, label: str = "") -> specs.Expire:
+    keep_days, retired = snapshot.policy.backup.keep_days, snapshot.state.backups.retired
+    stanzas = tuple(old.name for old in retired if clock.has_reached(snapshot, old.since_s + keep_days * 86400))
     return specs.Expire(
-        listing_of(shown.state, shown.reports),
+        listing_of(snapshot.state, snapshot.reports),
         keep_days,
         stanzas,
         label,
-        held=is_damaged_everywhere(shown.state),
-        boot_unix_s=clock.boot_unix_s(shown) or 0.0,
+        held=is_damaged_everywhere(snapshot.state),
+        boot_unix_s=clock.boot_unix_s(snapshot) or 0.0,
     )
 
 
@@ -365,39 +367,39 @@ def _succeeded(operation: Operation, result: specs.Result) -> BackupCommand:
     return EndTask(operation.id, attempt, result.catalog)
 
 
-def _assigned(shown: NodeSnapshot) -> tuple[Operation | None, tuple[object, ...]]:
+def _assigned(snapshot: NodeSnapshot) -> tuple[Operation | None, tuple[object, ...]]:
     """Return the task that this member runs, and a key that changes when it must start over."""
-    state, operation = shown.state, shown.state.running_task()
+    state, operation = snapshot.state, snapshot.state.running_task()
     if operation is None or operation.task is None or operation.kind is OperationKind.REINIT:
         return None, ()
-    if (operation.task.member or state.primary) != shown.node or operation.phase is not Phase.RUNNING:
+    if (operation.task.member or state.primary) != snapshot.node or operation.phase is not Phase.RUNNING:
         return None, ()
     if not _needs_primary(operation):
         return operation, (operation.id,)
     moving = state.running_operation()
-    seen = shown.reports.get(state.primary or "")
+    seen = snapshot.reports.get(state.primary or "")
     down = seen is not None and not seen.report.running  # a new Raft leader has no report at first
     stopped = down or (moving is not None and moving.phase is not Phase.REQUESTED)
     return operation, (operation.id, state.epoch, stopped)
 
 
-def _may_start(shown: NodeSnapshot, operation: Operation) -> bool:
+def _may_start(snapshot: NodeSnapshot, operation: Operation) -> bool:
     assert operation.task is not None
-    if shown.seen.contact_s is None:
+    if snapshot.observation.contact_s is None:
         return False  # the log may already hold the end of this operation
     if operation.kind is OperationKind.BACKUP:
-        instance = shown.seen.instance
-        ready = instance is not None and instance.gets_wal and shown.state.running_operation() is None
-        return ready and bool(archiving_primary(shown.state, shown.reports))
+        instance = snapshot.observation.instance
+        ready = instance is not None and instance.gets_wal and snapshot.state.running_operation() is None
+        return ready and bool(archiving_primary(snapshot.state, snapshot.reports))
     if _needs_primary(operation):
-        return is_primary(shown) and shown.state.running_operation() is None
-    return not operation.task.delta or is_given_up(shown.state, shown.seen)
+        return is_primary(snapshot) and snapshot.state.running_operation() is None
+    return not operation.task.delta or is_given_up(snapshot.state, snapshot.observation)
 
 
-def _may_clean(shown: NodeSnapshot) -> bool:
+def _may_clean(snapshot: NodeSnapshot) -> bool:
     """Return whether the log is certain never to refer to a restored directory on this host (R19)."""
-    state, held = shown.state, shown.state.appointment
-    if shown.seen.contact_s is None or held is None or state.restore_in(*Phase) is not None:
+    state, appointment = snapshot.state, snapshot.state.appointment
+    if snapshot.observation.contact_s is None or appointment is None or state.restore_in(*Phase) is not None:
         return False
-    restored_here = held.node == shown.node and held.timeline == state.backups.restored_timeline
-    return not restored_here or held.incarnation == shown.seen.directory.incarnation
+    restored_here = appointment.node == snapshot.node and appointment.timeline == state.backups.restored_timeline
+    return not restored_here or appointment.incarnation == snapshot.observation.directory.incarnation

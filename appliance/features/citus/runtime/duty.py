@@ -30,7 +30,7 @@ _PATIENCE_S = 3.0
 
 @frozen
 class Round:
-    present: CurrentStatus
+    status: CurrentStatus
     state: ClusterState
     policy: CitusPolicy
     epoch: int

@@ -31,15 +31,15 @@ class HoldRequest:
         self._age, self._asked = Watch(), ""
         self.answer: HoldSeen | None = None
 
-    def see(self, shown: NodeSnapshot, runtime: Runtime) -> None:
-        state, policy, operation = shown.state, shown.policy.citus, shown.state.running_operation()
+    def see(self, snapshot: NodeSnapshot, runtime: Runtime) -> None:
+        state, policy, operation = snapshot.state, snapshot.policy.citus, snapshot.state.running_operation()
         if policy is None or operation is None or operation.phase is not Phase.REQUESTED or operation.id == self._asked:
             return
-        if operation.source != shown.node or not needs_hold(state, shown.policy, operation):
+        if operation.source != snapshot.node or not needs_hold(state, snapshot.policy, operation):
             return
-        age_s, idle_s = self._age.age_s(operation.id, shown.taken_s), shown.progress.idle_s(shown.taken_s)
+        age_s, idle_s = self._age.age_s(operation.id, snapshot.taken_s), snapshot.progress.idle_s(snapshot.taken_s)
         stalled_s = min(age_s, *(idle_s.get(name, age_s) for name in awaited_members(state, operation)))
-        due = stalled_s > CHECKPOINT_WAIT_S or is_prepared(state, operation, shown.report, shown.reports)
+        due = stalled_s > CHECKPOINT_WAIT_S or is_prepared(state, operation, snapshot.report, snapshot.reports)
         watcher, view = self._links.watchers.get(linked_groups(state)[COORDINATOR].id), self._cluster.view()
         if watcher is not None and due:
             self._asked, card = operation.id, card_of(view.state, view.index, watcher.link)

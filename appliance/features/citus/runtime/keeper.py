@@ -62,7 +62,7 @@ class Keeper(Duty):
         self._read = (0.0, None)
 
     def step(self, now: Round, failures: list[str]) -> float:
-        known, heard, trust = now.state.citus.facts, now.present.heard(), digest(trusted(now.state))
+        known, heard, trust = now.state.citus.facts, now.status.heard(), digest(trusted(now.state))
         is_fit = known.secondary in fit_standbys(now.state, heard)
         unfit_s = self._unfit.age_s((now.epoch, known.secondary, is_fit), boottime_s()) * (not is_fit)
         secondary = choose_secondary(now.state, heard, unfit_s) if now.policy.secondaries else ""

@@ -70,16 +70,16 @@ class CitusService(Service):
         self._inputs: dict[str, object] = {}
         self._groups: tuple[float, tuple[GroupView, ...]] = (-_VIEW_LASTS_S, ())
 
-    def plan(self, shown: NodeSnapshot) -> Iterator[Job]:
-        state = shown.state
+    def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
+        state = snapshot.state
         if not self._shared.config.postgres_address:
             return
         yield from (duty.job for duty in self._duties)  # without the section `citus`, they close their sessions
-        if shown.policy.citus is None:
+        if snapshot.policy.citus is None:
             return
-        self._hold.see(shown, self.runtime)
-        groups, loaded = trusted(state), shown.report.conf_load_time
-        if self._changed("role", (CurrentStatus(shown, 0.0).writable, state.epoch)):
+        self._hold.see(snapshot, self.runtime)
+        groups, loaded = trusted(state), snapshot.report.conf_load_time
+        if self._changed("role", (CurrentStatus(snapshot, 0.0).writable, state.epoch)):
             self._rows_changed()
             self._cards_changed()
         if self._changed("state", (state.citus, state.links, state.config.version, groups, loaded)):
@@ -112,14 +112,19 @@ class CitusService(Service):
         yield from (Alert("citus.failed", problem, _HINT) for problem in problems)
 
     def _now(self) -> Round | None:
-        shown, state = self.runtime.snapshot, self._cluster.view().state
-        if shown is None or shown.policy.citus is None or state.appointment is None or state.primary != shown.node:
+        snapshot, state = self.runtime.snapshot, self._cluster.view().state
+        if (
+            snapshot is None
+            or snapshot.policy.citus is None
+            or state.appointment is None
+            or state.primary != snapshot.node
+        ):
             return None
-        present = CurrentStatus.at(shown, boottime_s())
-        if not present.writable or shown.state.epoch != state.epoch:
+        status = CurrentStatus.at(snapshot, boottime_s())
+        if not status.writable or snapshot.state.epoch != state.epoch:
             return None
         heard = self.node.site_lease.links(state)
-        return Round(present, state, shown.policy.citus, state.appointment.epoch, heard, cards_of(state, heard))
+        return Round(status, state, snapshot.policy.citus, state.appointment.epoch, heard, cards_of(state, heard))
 
     def _rows_changed(self) -> None:
         self._recovery.wake()

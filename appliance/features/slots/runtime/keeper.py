@@ -59,48 +59,50 @@ class Keeper:
         self.end_lsn = 0
         self.alerts: tuple[Alert, ...] = ()
 
-    def round(self, shown: NodeSnapshot, fetch_errors: Mapping[str, str], *, acts: bool) -> LogicalReport:
+    def round(self, snapshot: NodeSnapshot, fetch_errors: Mapping[str, str], *, acts: bool) -> LogicalReport:
         """`acts`: the cluster state is current, and no election or promotion is in progress."""
         results, creating = self._workers.collect(), self._workers.creating()
         self._errors |= results
         polled = sql.poll(self._monitor, self._data_dir)
         if polled.in_recovery and polled.creating:
             sql.yield_to_replay(self._monitor)
-        survey = self._survey(shown, polled, creating)
+        survey = self._survey(snapshot, polled, creating)
         self._mark_copies(survey, results)
-        if acts and not self._settle(shown, survey):
-            self._start_work(shown, survey, polled)
+        if acts and not self._settle(snapshot, survey):
+            self._start_work(snapshot, survey, polled)
             if not survey.in_recovery:
-                self._as_primary(shown, survey)
+                self._as_primary(snapshot, survey)
         self.started, self.end_lsn = {} if polled.in_recovery else polled.started, polled.end_lsn
         self.alerts = tuple(self._alerts(survey))
         errors = {**{f"copy {k.id}": fetch_errors.get(n, "") for n, k in survey.kept.items()}, **self._errors}
         return LogicalReport(
             timeline=survey.timeline,
-            copies=self._readiness.copies(shown, survey, errors, holds_back=polled.held_at_lsn is not None),
+            copies=self._readiness.copies(snapshot, survey, errors, holds_back=polled.held_at_lsn is not None),
             pins=tuple(Pin(*pin) for pin in sorted(polled.pins.items()) if self._major < STANDBY_DECODING),
             seeds=tuple(sorted(s.spec.database for s in survey.slots.values() if s.name.startswith(SEED_PREFIX))),
             creating=survey.in_recovery and bool(polled.creating),
         )
 
-    def _survey(self, shown: NodeSnapshot, polled: sql.Polled, creating: frozenset[str]) -> Survey:
+    def _survey(self, snapshot: NodeSnapshot, polled: sql.Polled, creating: frozenset[str]) -> Survey:
         """Leave out a slot that a worker has created and not marked yet."""
-        instance, now_s, state = shown.seen.instance, boottime_s(), shown.state
+        instance, now_s, state = snapshot.observation.instance, boottime_s(), snapshot.state
         assert instance is not None
         ids = {kept.id for kept in state.logical_slots.kept.values()}
         found = {name: slot for name, slot in polled.slots.items() if slot.mark or name not in creating}
         unknown = [name for name, slot in found.items() if slot.mark is None or slot.mark.id not in ids]
-        wanted = (f"create {n}" for n in (*shown.policy.logical.declared, *state.logical_slots.reset) if n not in found)
+        wanted = (
+            f"create {n}" for n in (*snapshot.policy.logical.declared, *state.logical_slots.reset) if n not in found
+        )
         self._since_s = {key: self._since_s.get(key, now_s) for key in (*unknown, *wanted)}
         slots = {name: replace(slot, age_s=now_s - self._since_s.get(name, now_s)) for name, slot in found.items()}
         where = (polled.in_recovery, instance.timeline, polled.end_lsn)
-        elsewhere = Elsewhere(state, shown.reports, shown.node, other_site(state, shown.seen.linked))
-        primary = shown.reports.get(state.primary or "")
+        elsewhere = Elsewhere(state, snapshot.reports, snapshot.node, other_site(state, snapshot.observation.linked))
+        primary = snapshot.reports.get(state.primary or "")
         hears_primary = primary is not None and primary.age_s <= FRESH_S and primary.report.logical is not None
         return Survey(
             state,
-            shown.policy.logical,
-            shown.node,
+            snapshot.policy.logical,
+            snapshot.node,
             self._major,
             *where,
             slots,
@@ -123,11 +125,13 @@ class Keeper:
             if slot is None or slot.read:
                 self._errors.pop(f"advance {kept.id}", None)
 
-    def _settle(self, shown: NodeSnapshot, survey: Survey) -> bool:
+    def _settle(self, snapshot: NodeSnapshot, survey: Survey) -> bool:
         """Forget, drop and adopt slots. Return whether the survey is out of date now."""
-        incarnation = shown.seen.directory.incarnation
+        incarnation = snapshot.observation.directory.incarnation
         # No client drops a slot while PostgreSQL is down. A standby that has lost files gets a new copy.
-        this_start = f"{incarnation} {shown.seen.postmaster.started if shown.seen.postmaster else ''}"
+        this_start = (
+            f"{incarnation} {snapshot.observation.postmaster.started if snapshot.observation.postmaster else ''}"
+        )
         held = marks.read_held(self._data_dir, this_start if survey.in_recovery else incarnation)
         if gone := copies.to_forget(survey, held):
             self._propose(ForgetSlots(gone, order=Order(at=wall_time())))
@@ -155,17 +159,17 @@ class Keeper:
             self._write_mark(slot.name, mark)
         return KeptSlot(slot.name, mark.id, slot.spec, slot.database_oid, slot.name in survey.policy.declared)
 
-    def _start_work(self, shown: NodeSnapshot, survey: Survey, polled: sql.Polled) -> None:
+    def _start_work(self, snapshot: NodeSnapshot, survey: Survey, polled: sql.Polled) -> None:
         """Members' physical slots come first, because commits may wait for them."""
-        instance = shown.seen.instance
+        instance = snapshot.observation.instance
         self._workers.start(ADVANCE, _by_database(self._advances(survey, polled)))
         if boottime_s() - self._loaded_s > _LOAD_AGAIN_S or _plugins(survey).keys() - self._errors.keys():
             self._loaded_s = boottime_s()
             loads = (Work(key, partial(sql.Session.load, plugin=plugin)) for key, plugin in _plugins(survey).items())
             self._workers.start("load", _by_database((self._monitor.database, work) for work in loads))
-        if instance is not None and instance.gets_wal and not shown.report.slots_problem:
+        if instance is not None and instance.gets_wal and not snapshot.report.slots_problem:
             self._workers.start("copy", _by_database(self._copies(survey, polled)))
-            self._workers.start("create", _by_database(self._creations(shown, survey, polled)))
+            self._workers.start("create", _by_database(self._creations(snapshot, survey, polled)))
 
     def _advances(self, survey: Survey, polled: sql.Polled) -> Iterator[tuple[str, Work]]:
         """An advance moves catalog_xmin by only one step, so a standby repeats it once at the same position."""
@@ -194,13 +198,13 @@ class Keeper:
         session.copy(donor.name, kept.name, kept.spec.plugin, lsn)
         self._write_mark(kept.name, Mark(kept.id))
 
-    def _creations(self, shown: NodeSnapshot, survey: Survey, polled: sql.Polled) -> Iterator[tuple[str, Work]]:
+    def _creations(self, snapshot: NodeSnapshot, survey: Survey, polled: sql.Polled) -> Iterator[tuple[str, Work]]:
         donors = {kept.database_oid for kept in copies.missing(survey) if copies.donor(survey, kept) is not None}
         unseeded = copies.seeds(survey) - donors
         wanted = {f"{SEED_PREFIX}{oid}": SlotSpec(survey.databases[oid], "pgoutput") for oid in unseeded}
         for name, spec in () if survey.in_recovery else copies.to_create(survey).items():
             waited_s = boottime_s() - self._since_s.get(f"create {name}", boottime_s())
-            if waited_s > _SEED_WAIT_S or self._is_seeded(shown, survey, spec):
+            if waited_s > _SEED_WAIT_S or self._is_seeded(snapshot, survey, spec):
                 wanted[name] = spec
         for name in sorted(wanted.keys() - polled.slots.keys() - polled.creating):
             yield (
@@ -208,23 +212,23 @@ class Keeper:
                 Work(f"create {name}", partial(sql.Session.create, name=name, spec=wanted[name])),
             )
 
-    def _is_seeded(self, shown: NodeSnapshot, survey: Survey, spec: SlotSpec) -> bool:
+    def _is_seeded(self, snapshot: NodeSnapshot, survey: Survey, spec: SlotSpec) -> bool:
         """Seeds that are older than a slot let the standbys copy it before its consumer has ever connected."""
         if self._major < STANDBY_DECODING or spec.two_phase or spec.database not in survey.databases.values():
             return True
-        others = (seen.report for name, seen in shown.reports.items() if name != survey.me and seen.age_s <= FRESH_S)
+        others = (seen.report for name, seen in snapshot.reports.items() if name != survey.me and seen.age_s <= FRESH_S)
         standbys = (report for report in others if keeps_copies(survey.state, report.node, self._major))
         return all(report.logical is not None and spec.database in report.logical.seeds for report in standbys)
 
-    def _as_primary(self, shown: NodeSnapshot, survey: Survey) -> None:
+    def _as_primary(self, snapshot: NodeSnapshot, survey: Survey) -> None:
         waiting = any(
-            s.report.logical and s.report.logical.creating and s.age_s <= FRESH_S for s in shown.reports.values()
+            s.report.logical and s.report.logical.creating and s.age_s <= FRESH_S for s in snapshot.reports.values()
         )
-        waiting |= (site := other_site(survey.state, shown.seen.linked)) is not None and site.creating
+        waiting |= (site := other_site(survey.state, snapshot.observation.linked)) is not None and site.creating
         if waiting and self._major >= STANDBY_DECODING and boottime_s() - self._logged_s >= 1.0:
             self._logged_s = boottime_s()
             self._monitor.execute("SELECT pg_log_standby_snapshot()")
-        for kept in survey.kept.values() if shown.seen.logical.holds_back else ():
+        for kept in survey.kept.values() if snapshot.observation.logical.holds_back else ():
             slot = survey.copy_of(kept)
             if slot is not None and not (slot.failover or slot.invalid or is_table_sync(slot.name)):
                 try:

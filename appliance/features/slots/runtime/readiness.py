@@ -38,15 +38,20 @@ class ReadinessWatch:
         self._adoptions = (0, 0.0)
 
     def copies(
-        self, shown: NodeSnapshot, survey: Survey, errors: Mapping[str, str], *, holds_back: bool
+        self, snapshot: NodeSnapshot, survey: Survey, errors: Mapping[str, str], *, holds_back: bool
     ) -> tuple[CopySeen, ...]:
-        adoptions, held = survey.state.logical_slots.adoptions, survey.state.appointment
+        adoptions, appointment = survey.state.logical_slots.adoptions, survey.state.appointment
         if adoptions != self._adoptions[0]:
             self._adoptions = (adoptions, boottime_s())
-        if held is not None and held.opened and (held.epoch, held.timeline) != self._epoch and survey.in_recovery:
-            self._epoch, self._needed = (held.epoch, held.timeline), {}
+        if (
+            appointment is not None
+            and appointment.opened
+            and (appointment.epoch, appointment.timeline) != self._epoch
+            and survey.in_recovery
+        ):
+            self._epoch, self._needed = (appointment.epoch, appointment.timeline), {}
         # The other site may have removed the protection and set it again, unseen.
-        unlinked = follows(survey.state) and other_site(survey.state, shown.seen.linked) is None
+        unlinked = follows(survey.state) and other_site(survey.state, snapshot.observation.linked) is None
         if (
             self._unlinked_lsn is not None
             and follows(survey.state)
@@ -63,7 +68,7 @@ class ReadinessWatch:
             elif slot.invalid:
                 found.append(CopySeen(kept.id, Readiness.INVALID))
             else:
-                readiness, error = self._judge(shown, survey, kept, slot, errors)
+                readiness, error = self._judge(snapshot, survey, kept, slot, errors)
                 positions = (slot.confirmed_lsn, slot.restart_lsn, slot.catalog_xmin)
                 use = (slot.read, slot.spec.two_phase, holds_back and slot.failover)
                 found.append(CopySeen(kept.id, readiness, error, *positions, *use))
@@ -99,9 +104,9 @@ class ReadinessWatch:
         return Readiness.RESTART if due else Readiness.COPYING, ""
 
     def _judge(
-        self, shown: NodeSnapshot, survey: Survey, kept: KeptSlot, slot: LocalSlot, errors: Mapping[str, str]
+        self, snapshot: NodeSnapshot, survey: Survey, kept: KeptSlot, slot: LocalSlot, errors: Mapping[str, str]
     ) -> tuple[Readiness, str]:
-        proven = survey.major >= STANDBY_DECODING or self._is_proven(shown, survey, kept, slot)
+        proven = survey.major >= STANDBY_DECODING or self._is_proven(snapshot, survey, kept, slot)
         if error := errors.get(f"load {kept.spec.plugin}") or errors.get(f"advance {kept.id}"):
             return Readiness.FAILING, error
         if survey.is_two_phase(kept) and not slot.spec.two_phase:
@@ -111,10 +116,10 @@ class ReadinessWatch:
             return Readiness.REPLAYING, ""
         return Readiness.READY if proven else Readiness.UNPROVEN, ""
 
-    def _is_proven(self, shown: NodeSnapshot, survey: Survey, kept: KeptSlot, slot: LocalSlot) -> bool:
+    def _is_proven(self, snapshot: NodeSnapshot, survey: Survey, kept: KeptSlot, slot: LocalSlot) -> bool:
         """The primary has kept all catalog rows from its own horizon on, and keeps them for this copy once pinned."""
         if survey.in_recovery:
-            pinned, horizon = _protection(shown, survey, kept, slot.catalog_xmin)
+            pinned, horizon = _protection(snapshot, survey, kept, slot.catalog_xmin)
             if pinned and self._needed.get(kept.id) is None:
                 self._needed[kept.id] = horizon
             elif pinned is False:
@@ -123,20 +128,20 @@ class ReadinessWatch:
         elif kept.id not in self._needed:
             return True
         elif self._needed[kept.id] is None:  # promoted without a proof
-            self._needed[kept.id] = proof.horizon(None, shown.report.vitals.transactions)
+            self._needed[kept.id] = proof.horizon(None, snapshot.report.vitals.transactions)
         needed = self._needed[kept.id]
         return needed is not None and proof.reaches(slot.catalog_xmin, needed)
 
 
-def _protection(shown: NodeSnapshot, survey: Survey, kept: KeptSlot, xmin: int) -> tuple[bool | None, int]:
+def _protection(snapshot: NodeSnapshot, survey: Survey, kept: KeptSlot, xmin: int) -> tuple[bool | None, int]:
     """Return whether all slots on the way to the primary protect `xmin`, if that is known, and its horizon."""
-    state, primary = survey.state, primary_report(survey.state, shown.reports)
+    state, primary = survey.state, primary_report(survey.state, snapshot.reports)
     near = state.standby_leader == survey.me or proof.is_pinned(
-        state, shown.reports, survey.me, shown.report.upstream, xmin
+        state, snapshot.reports, survey.me, snapshot.report.upstream, xmin
     )
-    if follows(state) and (site := other_site(state, shown.seen.linked)) is not None:
+    if follows(state) and (site := other_site(state, snapshot.observation.linked)) is not None:
         far = proof.is_pinned_at_site(site, xmin)
         return far is not False and near and far, proof.horizon(survey.elsewhere.on(SOURCE, kept.id), site.next_xid)
-    if primary is None or state.primary is None or not shown.report.streaming:
+    if primary is None or state.primary is None or not snapshot.report.streaming:
         return None, 0
     return near, proof.horizon(survey.elsewhere.on(primary.node, kept.id), primary.vitals.transactions)

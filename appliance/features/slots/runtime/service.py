@@ -49,29 +49,36 @@ class SlotService(Service):
         self._result: tuple[str, LogicalReport | None, tuple[Alert, ...]] = ("", None, ())
         """The postmaster that it is about, the report and the alerts. Replaced as a whole."""
 
-    def observe(self, shown: NodeSnapshot) -> None:
+    def observe(self, snapshot: NodeSnapshot) -> None:
         before = self._latest
-        if before is None or before.seen.postmaster is None or before.seen.contact_s is None:
-            self._adopted_at_start = shown.state.logical_slots.adoptions
-        self._latest = shown
+        if before is None or before.observation.postmaster is None or before.observation.contact_s is None:
+            self._adopted_at_start = snapshot.state.logical_slots.adoptions
+        self._latest = snapshot
 
-    def plan(self, shown: NodeSnapshot) -> Iterator[Job]:
-        if self._is_needed(shown) or self._keeper is not None or self._failure:
-            yield Job(ROUND, self._run, _ROUND_LIMIT_S, _trigger(shown))
+    def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
+        if self._is_needed(snapshot) or self._keeper is not None or self._failure:
+            yield Job(ROUND, self._run, _ROUND_LIMIT_S, _trigger(snapshot))
         else:
             self._worked_s = boottime_s()
 
-    def _is_needed(self, shown: NodeSnapshot) -> bool:
-        in_use = bool(FEATURE.active(self.node.config, shown, 0.0))
-        return in_use and is_enabled(shown.state) and shown.seen.postmaster is not None
+    def _is_needed(self, snapshot: NodeSnapshot) -> bool:
+        in_use = bool(FEATURE.active(self.node.config, snapshot, 0.0))
+        return in_use and is_enabled(snapshot.state) and snapshot.observation.postmaster is not None
 
     def amend(self, report: Report) -> Report:
-        (postmaster, logical, alerts), shown = self._result, self._latest
-        running = shown is not None and shown.seen.postmaster is not None and report.running and report.incarnation
-        if shown is None or not running or report.postmaster_start not in {"", postmaster}:
+        (postmaster, logical, alerts), snapshot = self._result, self._latest
+        running = (
+            snapshot is not None
+            and snapshot.observation.postmaster is not None
+            and report.running
+            and report.incarnation
+        )
+        if snapshot is None or not running or report.postmaster_start not in {"", postmaster}:
             return report
         waiting = {copy.id for copy in logical.copies if copy.readiness is Readiness.RESTART} if logical else set()
-        names = sorted(n for n, k in shown.state.logical_slots.kept.items() if k.id in waiting and not is_table_sync(n))
+        names = sorted(
+            n for n, k in snapshot.state.logical_slots.kept.items() if k.id in waiting and not is_table_sync(n)
+        )
         pending = {"logical_slots": Pending("missing", ", ".join(names))} if names else {}
         return replace(report, logical=logical, alerts=(*report.alerts, *alerts), pending={**report.pending, **pending})
 
@@ -89,51 +96,51 @@ class SlotService(Service):
         return ROUND_S
 
     def _step(self) -> None:
-        shown = self._latest
-        assert shown is not None
-        seen = shown.seen
-        if seen.postmaster is None or not self._is_needed(shown) or not shown.report.incarnation:
+        snapshot = self._latest
+        assert snapshot is not None
+        observation = snapshot.observation
+        if observation.postmaster is None or not self._is_needed(snapshot) or not snapshot.report.incarnation:
             self._monitor.close()
             self._keeper, self._result = None, ("", None, ())
             return
-        if seen.instance is None or seen.stopping_s is not None:
+        if observation.instance is None or observation.stopping_s is not None:
             return
-        if self._keeper is None or seen.postmaster.started != self._postmaster:
+        if self._keeper is None or observation.postmaster.started != self._postmaster:
             self._monitor.close()
             self._workers.cancel()  # including those of an earlier node process
             readiness = ReadinessWatch(lambda: self._adopted_at_start)
             major = self.node.local.binaries.major
             self._keeper = Keeper(self._data_dir, major, self._monitor, self._workers, self._propose, readiness)
-            self._postmaster = seen.postmaster.started
-        if _changes_primary(shown):
+            self._postmaster = observation.postmaster.started
+        if _changes_primary(snapshot):
             self._changed_s = boottime_s()
             if self._workers.busy:
                 self._workers.cancel()
                 self._workers.collect()
             return
-        acts = self._is_current(shown) and boottime_s() - self._changed_s > _QUIET_S
-        report = self._keeper.round(shown, self.node.local.installation.logical.fetch_errors, acts=acts)
-        self._result = (self._postmaster, report, (*self._keeper.alerts, *self._gaps(shown, self._keeper)))
+        acts = self._is_current(snapshot) and boottime_s() - self._changed_s > _QUIET_S
+        report = self._keeper.round(snapshot, self.node.local.installation.logical.fetch_errors, acts=acts)
+        self._result = (self._postmaster, report, (*self._keeper.alerts, *self._gaps(snapshot, self._keeper)))
 
-    def _is_current(self, shown: NodeSnapshot) -> bool:
-        state, seen = shown.state, shown.seen
-        in_contact = seen.contact_s is not None and seen.contact_s <= shown.policy.failure_timeout_s
-        in_order = behind(state, seen) is None and needs_rebuild(state, seen) is None
+    def _is_current(self, snapshot: NodeSnapshot) -> bool:
+        state, observation = snapshot.state, snapshot.observation
+        in_contact = observation.contact_s is not None and observation.contact_s <= snapshot.policy.failure_timeout_s
+        in_order = behind(state, observation) is None and needs_rebuild(state, observation) is None
         return in_contact and in_order and state.logical_slots is self._cluster.view().state.logical_slots
 
-    def _gaps(self, shown: NodeSnapshot, keeper: Keeper) -> Iterator[Alert]:
+    def _gaps(self, snapshot: NodeSnapshot, keeper: Keeper) -> Iterator[Alert]:
         """Only the previous primary can have sent a position in the WAL that was left empty, or beyond the end."""
-        held, now_s = shown.state.appointment, boottime_s()
+        appointment, now_s = snapshot.state.appointment, boottime_s()
         for name, lsn in keeper.started.items():
-            unwritten = lsn < shown.seen.logical.skipped_to_lsn or lsn > keeper.end_lsn
-            if held is not None and held.start.lsn < lsn and unwritten and name not in self._ahead:
-                fork = format_lsn(held.start.lsn)
+            unwritten = lsn < snapshot.observation.logical.skipped_to_lsn or lsn > keeper.end_lsn
+            if appointment is not None and appointment.start.lsn < lsn and unwritten and name not in self._ahead:
+                fork = format_lsn(appointment.start.lsn)
                 self._events.emit("slot.consumer_ahead", "warning", slot=name, lsn=format_lsn(lsn), fork=fork)
                 message = f"the consumer of slot {name} has received WAL after {fork}, which the failover has lost"
                 gap = ", and it skips new commits" if lsn > keeper.end_lsn else ""
                 hint = f"compare the consumer's data with the primary's: it may have rows that were lost{gap}"
                 self._ahead[name] = (now_s, Alert("slot.consumer_ahead", message, hint))
-        kept = shown.state.logical_slots.kept
+        kept = snapshot.state.logical_slots.kept
         self._ahead = {
             name: found for name, found in self._ahead.items() if now_s - found[0] < WARNING_S and name in kept
         }
@@ -143,12 +150,12 @@ class SlotService(Service):
         return self._cluster.propose(command, _PROPOSE_LIMIT_S)
 
 
-def _changes_primary(shown: NodeSnapshot) -> bool:
+def _changes_primary(snapshot: NodeSnapshot) -> bool:
     """Return whether clients are waiting for an election or a promotion. The slots then stay as they are."""
-    held, instance = shown.state.appointment, shown.seen.instance
-    closed = instance is not None and not instance.admits and not shown.seen.logical.prepared
-    return shown.state.election is not None or held is None or not held.opened or closed
+    appointment, instance = snapshot.state.appointment, snapshot.observation.instance
+    closed = instance is not None and not instance.admits and not snapshot.observation.logical.prepared
+    return snapshot.state.election is not None or appointment is None or not appointment.opened or closed
 
 
-def _trigger(shown: NodeSnapshot) -> object:
-    return shown.state.logical_slots, shown.seen.logical.present, _changes_primary(shown)
+def _trigger(snapshot: NodeSnapshot) -> object:
+    return snapshot.state.logical_slots, snapshot.observation.logical.present, _changes_primary(snapshot)

@@ -69,19 +69,26 @@ class Rounds:
         return _BUSY_S if clients_wait and not self.error else _EVERY_S
 
     def _round(self, state: ClusterState, is_current: IsCurrent) -> None:
-        config, shown, upgrade, held = self._node.config, self._runtime.snapshot, state.upgrade, state.appointment
-        if shown is None or held is None or shown.seen.contact_s is None:
+        config, snapshot, upgrade, appointment = (
+            self._node.config,
+            self._runtime.snapshot,
+            state.upgrade,
+            state.appointment,
+        )
+        if snapshot is None or appointment is None or snapshot.observation.contact_s is None:
             return
-        instance, server = shown.seen.instance, self._server(state)
-        leads = state.primary == config.name and held.opened and instance is not None and not instance.in_recovery
-        leads = leads and shown.state.epoch == state.epoch
+        instance, server = snapshot.observation.instance, self._server(state)
+        leads = (
+            state.primary == config.name and appointment.opened and instance is not None and not instance.in_recovery
+        )
+        leads = leads and snapshot.state.epoch == state.epoch
         if upgrade is None or upgrade.current is None:
-            if leads and state.generation.subscribed and not shown.report.gate:
+            if leads and state.generation.subscribed and not snapshot.report.gate:
                 publisher.end_subscriptions(server)
                 self._propose(EndSubscriptions(state.generation.number, "", wall_time()))
         elif config.name == upgrade.plan.kept and (upgrade.kept or upgrade.current.running):
             self._as_kept(state, upgrade, upgrade.current)
-        elif state.catches_up and held.node == config.name:
+        elif state.catches_up and appointment.node == config.name:
             closed = leads and instance is not None and not instance.admits and not instance.applications
             try:
                 self._prove(state, upgrade, server if closed else None, is_current)
@@ -113,14 +120,14 @@ class Rounds:
 
     def _prove(self, state: ClusterState, upgrade: Upgrade, closed: Server | None, is_current: IsCurrent) -> None:
         """Everything is read after `verified_lsn`, and the audit shows that nothing was written after it."""
-        own, held = upgrade.current, state.appointment
+        own, appointment = upgrade.current, state.appointment
         assert own is not None
-        assert held is not None
+        assert appointment is not None
         if own.verified_lsn and not own.audited and state.lease not in UNENDED:
-            if held.ended is None:
-                raise PostgresError(why_unclean(state, held.node))
+            if appointment.ended is None:
+                raise PostgresError(why_unclean(state, appointment.node))
             data_dir = self._node.config.postgresql.data_dir
-            publisher.audit(self._programs(upgrade.plan.new_major), data_dir, own.verified_lsn, held.ended)
+            publisher.audit(self._programs(upgrade.plan.new_major), data_dir, own.verified_lsn, appointment.ended)
             self._change(state, replace(own, audited=True))
         elif not own.verified_lsn and not own.problem and closed is not None:
             verified_lsn = publisher.await_kept(closed, is_current)

@@ -113,17 +113,17 @@ class Subscriber:
 
     def follow(self, state: ClusterState, publisher: Callable[[str], str]) -> str:
         """Subscribe to the present primary. Return why that would be wrong, or an empty string."""
-        held = state.appointment
-        if held is None or not held.opened or self._following == (held.epoch, publisher("")):
+        appointment = state.appointment
+        if appointment is None or not appointment.opened or self._following == (appointment.epoch, publisher("")):
             return ""
         applied_lsn, nodes = self._disable(), {each.number: each.node for each in state.timelines}
-        followed = self._followed(state, held.timeline) if applied_lsn else held.timeline
-        steps = descent(state.timelines, held.timeline, followed)
+        followed = self._followed(state, appointment.timeline) if applied_lsn else appointment.timeline
+        steps = descent(state.timelines, appointment.timeline, followed)
         # A primary that is elected again keeps all of its WAL, and the subscriptions have reconnected by themselves.
         ahead = any(applied_lsn > (step.switch_lsn or 0) and step.node != nodes.get(step.parent) for step in steps)
-        if ahead or (followed != held.timeline and (not steps or steps[-1].parent != followed)):
-            return f"it may have commits that the new primary {held.node} lacks"
-        write_atomically(self._followed_file, str(held.timeline))
+        if ahead or (followed != appointment.timeline and (not steps or steps[-1].parent != followed)):
+            return f"it may have commits that the new primary {appointment.node} lacks"
+        write_atomically(self._followed_file, str(appointment.timeline))
         for database, slot in self._server.ask(sql.DATABASES):
             with self._server.session(database) as ask, muted(ask):
                 source = ask("SELECT quote_literal($1::text)", f"{publisher(database)} {_EXACT_TEXT}")[0][0]
@@ -133,7 +133,7 @@ class Subscriber:
                 else:
                     options = f"copy_data = false, create_slot = false, slot_name = {slot}, streaming = off"
                     ask(f"CREATE SUBSCRIPTION {sql.NAME} CONNECTION {source} PUBLICATION {sql.NAME} WITH ({options})")
-        self._following = held.epoch, publisher("")
+        self._following = appointment.epoch, publisher("")
         return ""
 
     def _followed(self, state: ClusterState, present: int) -> int:

@@ -27,46 +27,46 @@ _LEAST_LIMIT_S = 60.0
 _LIMIT_FACTOR = 4
 
 
-def examine(wish: Request, context: RequestContext, cluster: ClusterAccess) -> tuple[Request, tuple[Check, ...]]:
+def examine(request: Request, context: RequestContext, cluster: ClusterAccess) -> tuple[Request, tuple[Check, ...]]:
     """Return the request with what the members have found, and the checks. Other requests pass unchanged."""
-    if not isinstance(wish, UpgradeRequest) or wish.action == "finish":
-        return wish, ()
-    if wish.action == "rollback":
-        return wish, (*_try_old_version(context.state, cluster), *_try_rollback(wish, context.state, cluster))
-    plan = plan_of(wish, context)
+    if not isinstance(request, UpgradeRequest) or request.action == "finish":
+        return request, ()
+    if request.action == "rollback":
+        return request, (*_try_old_version(context.state, cluster), *_try_rollback(request, context.state, cluster))
+    plan = plan_of(request, context)
     answers = _ask(
         cluster,
         (member.name for member in data_members(context.state)),
-        CheckUpgrade(plan, keep_current=wish.keep_current),
+        CheckUpgrade(plan, keep_current=request.keep_current),
     )
     checks = tuple(check for answer in answers.values() for check in answer.checks)
     if len({answer.version for answer in answers.values()} - {""}) > 1:
         versions = ", ".join(f"{name} has {answer.version}" for name, answer in answers.items() if answer.version)
         checks += (Check("upgrade.programs", "", False, f"{versions}; install the same version everywhere"),)
     version = min(answer.version for answer in answers.values())
-    if not plan.primary and version and version != wish.version:
-        detail = f"this site has {version}, and the primary site {wish.version}; install the same version everywhere"
+    if not plan.primary and version and version != request.version:
+        detail = f"this site has {version}, and the primary site {request.version}; install the same version everywhere"
         checks += (Check("upgrade.programs", "", False, detail),)
     if first_failed(checks) is not None or not plan.primary:
-        return wish, checks
-    rehearsed = _ask(cluster, (plan.primary,), CheckUpgrade(plan, rehearse=True, keep_current=wish.keep_current))[
+        return request, checks
+    rehearsed = _ask(cluster, (plan.primary,), CheckUpgrade(plan, rehearse=True, keep_current=request.keep_current))[
         plan.primary
     ]
     checks += rehearsed.checks
     if first_failed(checks) is not None:
-        return wish, checks
+        return request, checks
     if context.policy.backup.enabled:
         detail = "backups continue in a new stanza, which has no recovery window until its first backup has ended"
         checks += (Check("upgrade.archive", "", True, detail),)
     stops_s, unmeasured = shutdowns_s(context.state, context.reports)
     expected_s = math.ceil(_AROUND_S + stops_s + _AROUND_FACTOR * rehearsed.seconds)
-    limit_s = float(wish.max_stop_s or max(_LEAST_LIMIT_S, _LIMIT_FACTOR * expected_s))
+    limit_s = float(request.max_stop_s or max(_LEAST_LIMIT_S, _LIMIT_FACTOR * expected_s))
     fits = expected_s <= limit_s
     limit = f"the upgrade is given up after {limit_s:g} s" if fits else f"raise --max-stop, which is {limit_s:g} s"
-    limit += "" if wish.max_stop_s else ", unless it progresses"
+    limit += "" if request.max_stop_s else ", unless it progresses"
     limit += f"; the shutdown of {', '.join(unmeasured)} takes an unknown time on top" if unmeasured else ""
     stop = Check("upgrade.stop", "", fits, f"reads and writes stop for about {expected_s} s; {limit}")
-    return replace(wish, derived_stop_s=limit_s, version=version, subscribes=answers[plan.primary].subscribes), (
+    return replace(request, derived_stop_s=limit_s, version=version, subscribes=answers[plan.primary].subscribes), (
         *checks,
         stop,
     )

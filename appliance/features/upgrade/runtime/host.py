@@ -70,7 +70,7 @@ class Host:
         job = Job.launch(spec.step, MODULE, spec.encode(), directory)
         try:
             stall = _stall(spec, job)
-            while (seen := job.look()).running:
+            while (seen := job.poll()).running:
                 if not continues(seen.phase):
                     raise PostgresError(f"stopped after {seen.seconds:.0f} s")
                 if spec.step in {CHECK, REHEARSE}:
@@ -130,6 +130,6 @@ def _stall(spec: UpgradeSpec, job: Job) -> Stall | None:
 
     def measure() -> object:
         syncs = any("sync --file-system" in title(pid) for pid in descendants(job.pid))
-        return job.look().phase, syncs and completed_writes(devices)
+        return job.poll().phase, syncs and completed_writes(devices)
 
     return Stall(job.processes, measure=measure, limit_s=STALL_LIMIT_S)

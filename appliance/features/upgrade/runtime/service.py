@@ -45,14 +45,14 @@ class UpgradeService(Service):
         self._work = WorkDirectory(node.config.postgresql.data_dir)
         self._current = Rounds(node, runtime, self._host.programs)
 
-    def plan(self, shown: NodeSnapshot) -> Iterator[Job]:
-        state = shown.state
+    def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
+        state = snapshot.state
         if (state.upgrade and state.upgrade.current) or state.generation.subscribed:
             yield Job(
                 JOB,
                 self._current.run,
                 _ROUND_LIMIT_S,
-                (state.upgrade, state.epoch, state.lease, bool(shown.report.gate)),
+                (state.upgrade, state.epoch, state.lease, bool(snapshot.report.gate)),
             )
             yield Job(VIEWS_JOB, self._current.copy_views, _ROUND_LIMIT_S, state.epoch)
         else:
@@ -93,28 +93,28 @@ class UpgradeService(Service):
 
     def _check(self, question: CheckUpgrade | CheckRollback) -> UpgradeChecked:
         if isinstance(question, CheckUpgrade):
-            shown = self.runtime.snapshot
-            is_needed = shown is not None and members_need_module(shown.state, shown.policy, shown.reports)
+            snapshot = self.runtime.snapshot
+            is_needed = snapshot is not None and members_need_module(snapshot.state, snapshot.policy, snapshot.reports)
             return self._host.check(question, needs_session_module=is_needed)
         found = self._current.check_rollback(question)
         return UpgradeChecked(tuple(Check("upgrade.keep_current", self.node.config.name, *each) for each in found))
 
     def _run_job(self, asked: PerformStep) -> Built | None:
         step, state, record = asked.step, asked.state, asked.record
-        upgrade, held = state.upgrade, state.appointment
+        upgrade, appointment = state.upgrade, state.appointment
         assert upgrade is not None
-        assert held is not None
+        assert appointment is not None
         converted = upgrade.converted
         if step is Step.CARRY and converted is not None:
             others = {m.name for m in state.members.values() if m.incarnation} - {self._host.config.name}
-            sources = sorted(others, key=lambda name: (name != held.node, name))
+            sources = sorted(others, key=lambda name: (name != appointment.node, name))
             link = None if upgrade.plan.primary else link_of(state, LinkKind.SITE)
             site = self.runtime.service("link").watchers.get(link.id) if link is not None else None
             transfer.fetch(self.node.cluster, sources, converted.bundle, self._work.bundle, asked.continues, site)
         spec = replace(
             self._host.spec(step, upgrade.plan),
             incarnation=new_incarnation(state.recovery.number),
-            checkpoint=held.ended if converted is None else converted.source.checkpoint,
+            checkpoint=appointment.ended if converted is None else converted.source.checkpoint,
             converted=converted,
             source_id=record.source,
             late=upgrade.previous is not None or not upgrade.plan.primary,

@@ -78,9 +78,11 @@ def _unfit(state: ClusterState, fresh: Mapping[str, ReportSeen], leader: Report)
 
 def best_position(state: ClusterState, reports: Mapping[str, ReportSeen]) -> Position | None:
     """Return the highest position of a member that may become primary and is on the cluster's timeline."""
-    held = state.appointment
+    appointment = state.appointment
     found = (reports[name].report for name in leader_candidates(state, reports))
-    return max((Position(r.timeline, r.lsn) for r in found if held and r.timeline == held.timeline), default=None)
+    return max(
+        (Position(r.timeline, r.lsn) for r in found if appointment and r.timeline == appointment.timeline), default=None
+    )
 
 
 def lacking_bytes(state: ClusterState, known: Position | None, own: Position | None) -> int | None:

@@ -10,13 +10,13 @@ from appliance.ha.model.reports import FRESH_S, NOT_ARCHIVED_BYTES, ReportSeen
 
 def sound_members(state: ClusterState, reports: Mapping[str, ReportSeen], besides: str) -> dict[str, int]:
     """Return the running members with their registered data, the current timeline and no known damage, with LSNs."""
-    held, found = state.appointment, {}
+    appointment, found = state.appointment, {}
     for name in (state.members.keys() & reports.keys()) - {besides, *state.integrity.damaged}:
         report = reports[name].report
         registered = report.incarnation == state.members[name].incarnation != ""
         runs = reports[name].age_s <= FRESH_S and report.in_recovery is not None
         doubtful = report.wants_rebuild or report.reverted or report.unfit or report.damaged
-        if registered and runs and not doubtful and held is not None and report.timeline == held.timeline:
+        if registered and runs and not doubtful and appointment is not None and report.timeline == appointment.timeline:
             found[name] = report.lsn
     return found
 

@@ -86,9 +86,9 @@ def places(storage: StorageSeen | None) -> tuple[tuple[str, PlaceSeen], ...]:
     return (("the data directory", storage.data), *wal)
 
 
-def hangs(seen: Observation, policy: Policy) -> bool:
+def hangs(observation: Observation, policy: Policy) -> bool:
     """Return whether the disk has been unresponsive for as long as it takes a member to count as failed."""
-    return disk_stalled_s(seen.storage) > policy.failure_timeout_s
+    return disk_stalled_s(observation.storage) > policy.failure_timeout_s
 
 
 def may_hang(storage: StorageSeen | None) -> bool:

@@ -56,14 +56,14 @@ class ActivityWatch:
         self.reached_lsn = 0
         """The running server's WAL reaches at least this far."""
 
-    def _work(self, seen: Observation, pid: int) -> Work | None:
+    def _work(self, observation: Observation, pid: int) -> Work | None:
         """An earlier node process or an operator may have begun a shutdown."""
-        instance = seen.instance
-        if seen.postmaster is None:
+        instance = observation.instance
+        if observation.postmaster is None:
             return None
-        if seen.stopping_s is not None or (instance is None and self._is_stopping(pid)):
+        if observation.stopping_s is not None or (instance is None and self._is_stopping(pid)):
             return Work.SHUTDOWN
-        if seen.checkpointing and not (instance is not None and instance.detached and not instance.replay_waits):
+        if observation.checkpointing and not (instance is not None and instance.detached and not instance.replay_waits):
             return Work.CHECKPOINT
         if instance is None:
             return Work.RECOVERY
@@ -85,10 +85,10 @@ class ActivityWatch:
         return any(each is not None and not each.idle for each in found)
 
     def observe(
-        self, seen: Observation, pid: int, now_s: float, dirty_bytes: int | None, segment_bytes: int
+        self, observation: Observation, pid: int, now_s: float, dirty_bytes: int | None, segment_bytes: int
     ) -> Activity | None:
         """Without `segment_bytes`, no WAL file is read."""
-        run, work, instance = self._run, self._work(seen, pid), seen.instance
+        run, work, instance = self._run, self._work(observation, pid), observation.instance
         self.reached_lsn = instance.lsn if instance is not None else self.reached_lsn if pid else 0
         if work is None:
             self._run = None
@@ -100,7 +100,7 @@ class ActivityWatch:
             if work is Work.REPLAY and instance is not None:
                 run.lsn, run.total_bytes = instance.replayed_lsn, instance.lsn - instance.replayed_lsn or None
         if now_s - run.sampled_s >= _SAMPLE_S:
-            titles = _workers(work, pid, shut_down=seen.shut_down_s is not None)
+            titles = _workers(work, pid, shut_down=observation.shut_down_s is not None)
             if work is Work.SHUTDOWN:
                 run.clients = _clients(titles)
                 run.senders.observe(_walsenders(pid), now_s)

@@ -20,7 +20,7 @@ class CascadeWatch:
         self._me = me
         self._failed_s = -_AGAIN_S
 
-    def look(
+    def poll(
         self,
         state: ClusterState,
         policy: Policy,

@@ -93,18 +93,18 @@ class LagWatch:
     def observe(
         self,
         state: ClusterState,
-        seen: Observation,
+        observation: Observation,
         answer: ServerStatus | None,
         reports: Mapping[str, ReportSeen],
         now_s: float,
     ) -> Lag | None:
         if (history := (state.generation.number, state.epoch, state.leader)) != self._history:
             self._history, self._receive, self._archive = history, BacklogMeter(), BacklogMeter()
-        if state.leader == seen.me.name:
-            self._receive.extend(seen.source.lsn, now_s)
+        if state.leader == observation.me.name:
+            self._receive.extend(observation.source.lsn, now_s)
         elif (leader := reports.get(state.leader or "")) is not None:
             self._follow(leader, now_s)
-        instance = seen.instance
+        instance = observation.instance
         if instance is None or answer is None or not instance.in_recovery:
             return None
         if (server := (answer.postmaster_start_time, instance.timeline)) != self._server:
@@ -127,7 +127,7 @@ class LagWatch:
             self._complete_s = self._complete_s if replay_s is None else now_s - max(replay_s, leader.age_s)
         elif instance.streaming:  # only the primary's node process is unreachable, or the receiver soon times out
             self._complete_s = max(self._complete_s, now_s - max(replay_s or 0.0, replay.waited_s, 2 * KEEPS_UP_S))
-        elif state.leader is None and seen.contact_s is not None and seen.contact_s < KEEPS_UP_S:
+        elif state.leader is None and observation.contact_s is not None and observation.contact_s < KEEPS_UP_S:
             self._complete_s += min(KEEPS_UP_S, now_s - self._observed_s)  # no member can commit
         self._observed_s = now_s
         return Lag(
@@ -142,13 +142,13 @@ class LagWatch:
             blocker=PAUSED if answer.replay_paused else self._find_blocker(now_s) if stuck else "",
         )
 
-    def unarchived(self, seen: Observation, segment_bytes: int, now_s: float) -> Backlog | None:
-        instance = seen.instance
-        if instance is None or instance.in_recovery or seen.archived is None or not segment_bytes:
+    def unarchived(self, observation: Observation, segment_bytes: int, now_s: float) -> Backlog | None:
+        instance = observation.instance
+        if instance is None or instance.in_recovery or observation.archived is None or not segment_bytes:
             return None
         self._archive.extend(instance.lsn - instance.lsn % segment_bytes, now_s)
-        self._archive.forget(seen.archived.lsn)
-        return self._archive.advance(seen.archived.lsn, now_s)
+        self._archive.forget(observation.archived.lsn)
+        return self._archive.advance(observation.archived.lsn, now_s)
 
     def _follow(self, leader: ReportSeen, now_s: float) -> None:
         """A running primary knows its end of WAL. An earlier report may precede a restore, and name a later one."""

@@ -44,7 +44,7 @@ class LatentFaults:
         """A line in PostgreSQL's files that keeps every reload from taking effect."""
         self.alerts: tuple[Alert, ...] = ()
 
-    def look(
+    def poll(
         self, seen: InstanceSeen | None, credentials: Credentials | None, now_s: float, repaired: Collection[Path] = ()
     ) -> None:
         """`repaired`: files in which this node process has disabled a line."""

@@ -25,20 +25,28 @@ class RebuildWatch:
         """the furthest position while WAL comes from the archive, and when it was reached"""
 
     def observe(
-        self, state: ClusterState, seen: Observation, reports: Mapping[str, ReportSeen], now_s: float
+        self, state: ClusterState, observation: Observation, reports: Mapping[str, ReportSeen], now_s: float
     ) -> Observation:
-        job_asks = seen.job is not None and seen.job.asks
-        ready = job_asks or (is_given_up(state, seen) and state.has_source)
+        job_asks = observation.job is not None and observation.job.asks
+        ready = job_asks or (is_given_up(state, observation) and state.has_source)
         self._ready_s = (self._ready_s or now_s) if ready else None
         end = self.wal.wal_end(now_s, needed=ready)
         if self._ready_s is not None:
-            copies = sound_members(state, reports, seen.me.name)
-            seen = replace(seen, rebuild=RebuildSeen(copies, end, self.wal.problem, now_s - self._ready_s))
-        if not needs_archive(seen) or state.election is not None:
+            copies = sound_members(state, reports, observation.me.name)
+            observation = replace(
+                observation, rebuild=RebuildSeen(copies, end, self.wal.problem, now_s - self._ready_s)
+            )
+        if not needs_archive(observation) or state.election is not None:
             self._fetched = None
-            return seen
-        lsn = seen.instance.replayed_lsn if seen.instance is not None else seen.directory.wal_end_lsn or 0
+            return observation
+        lsn = (
+            observation.instance.replayed_lsn
+            if observation.instance is not None
+            else observation.directory.wal_end_lsn or 0
+        )
         if self._fetched is None or lsn > self._fetched[0]:
             self._fetched = lsn, now_s
-        trouble = "" if "has already been removed" in seen.trouble else seen.trouble  # the operator has nothing to fix
-        return replace(seen, fetch_idle_s=now_s - self._fetched[1], trouble=trouble)
+        trouble = (
+            "" if "has already been removed" in observation.trouble else observation.trouble
+        )  # the operator has nothing to fix
+        return replace(observation, fetch_idle_s=now_s - self._fetched[1], trouble=trouble)

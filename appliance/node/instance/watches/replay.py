@@ -31,7 +31,7 @@ class ReplayWatch:
     def reset(self) -> None:
         self._since_s = self._until_s
 
-    def look(self, data_dir: Path, now_s: float) -> None:
+    def poll(self, data_dir: Path, now_s: float) -> None:
         used = _used_by_startup(data_dir)
         if used is None or used != self._used or now_s - self._until_s > _LOOKS_APART_S:
             self._used, self._since_s = used, now_s

@@ -31,13 +31,13 @@ class SettingsWatch:
         """The version of the cluster configuration that `pending` is complete for; 0 for none."""
         self.alerts: tuple[Alert, ...] = ()
 
-    def differ(self, state: ClusterState, policy: Policy, seen: Observation, answer: Answer) -> bool:
+    def differ(self, state: ClusterState, policy: Policy, observation: Observation, answer: Answer) -> bool:
         """Return whether the files differ from the desired settings.
 
         They are compared only if the inputs have changed or PostgreSQL has reloaded, which includes an outside reload.
         Files on a disk that may be hung are not read, and count as different.
         """
-        there = source(state, seen) if answer.in_recovery else ""
+        there = source(state, observation) if answer.in_recovery else ""
         waited_for = to_load(state, self._me)
         key = (
             state.config.version,
@@ -71,10 +71,10 @@ class SettingsWatch:
         if answer.conf_load_time == self._conf_load_time and self._local.files.refuses_reload(answer):
             return True
         if key != self._compared or self._differ:
-            if may_hang(seen.storage):
+            if may_hang(observation.storage):
                 return True
             if answer.conf_load_time != self._conf_load_time:  # otherwise the last reload may still be in progress
-                self._local.files.look_at_loaded(answer)
+                self._local.files.check_loaded(answer)
                 self._conf_load_time = answer.conf_load_time
             self.config_version = 0
             try:

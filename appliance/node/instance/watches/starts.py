@@ -27,7 +27,7 @@ class StartWatch:
         self._in_recovery = False
         self._ran = self._crashed = False
 
-    def look(
+    def poll(
         self, guard: GuardStatus | None, *, answered: bool, now_s: float, refused: str = "", log_begin: int = 0
     ) -> FailedStart | None:
         """Return the last start if it failed and PostgreSQL has not responded since.

@@ -45,13 +45,13 @@ class StopEstimator:
             return StopEstimate(round(first_s + next_s, 1), round(next_s, 1))
         return StopEstimate(round(first_s / (1 - shrinks), 1), round(min(first_s, SHORT_CHECKPOINT_S) * shrinks, 1))
 
-    def with_unlogged(self, seen: Observation, size_bytes: int) -> Observation:
+    def with_unlogged(self, observation: Observation, size_bytes: int) -> Observation:
         """Add unlogged relations, which CHECKPOINT skips. Only an extension could tell how much of them is dirty."""
-        if not size_bytes or (known := seen.stop_estimate) is None:
-            return seen
+        if not size_bytes or (known := observation.stop_estimate) is None:
+            return observation
         rate = self._checkpoint_rate or self._disk_rate or _UNMEASURED_BYTES_PER_S
         more_s = round(min(size_bytes, self._buffer_bytes) / rate, 1)
-        return replace(seen, stop_estimate=StopEstimate(known.checkpoints_s, known.shutdown_s + more_s, more_s))
+        return replace(observation, stop_estimate=StopEstimate(known.checkpoints_s, known.shutdown_s + more_s, more_s))
 
 
 def _disk_rate(path: Path) -> float:

@@ -27,10 +27,10 @@ INTERVAL = "client_connection_check_interval"
 class Stoppable(Pooler):
     ended = False
 
-    def look(self):
+    def poll(self):
         if self.ended:
             raise SystemExit
-        super().look()
+        super().poll()
 
 
 class Port:

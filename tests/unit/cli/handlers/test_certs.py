@@ -384,7 +384,7 @@ def test_a_rotation_does_not_end_unseen(rotating, appliance, node, url):
     nowhere = appliance(*finish, "--api", "http://127.0.0.1:1")
     assert (nowhere.code, "cannot query the cluster" in nowhere.err) == (3, True)
     tell(node, dict.fromkeys(("pg1", "pg2", "pg3"), ready))
-    node.value = replace(node.value, seen=replace(node.value.seen, contact_s=60.0), last_renewal_s=60.0)
+    node.value = replace(node.value, observation=replace(node.value.observation, contact_s=60.0), last_renewal_s=60.0)
     stale = appliance(*finish, "--api", url)
     assert (stale.code, "cannot reach a quorum" in stale.err) == (3, True)
     node.value = replace(node.value, cluster="other")

@@ -23,8 +23,8 @@ def test_a_finding_names_its_member_once(detail):
 )
 def test_an_inactive_member_slot_is_expected_on_a_standby(me, slot, ok):
     snapshot = published(me)
-    seen = replace(snapshot.seen, instance=replace(snapshot.seen.instance, active_slots=frozenset()))
-    snapshot = replace(snapshot, seen=seen, report=replace(snapshot.report, slot_wal={slot: 1 << 30}))
+    seen = replace(snapshot.observation, instance=replace(snapshot.observation.instance, active_slots=frozenset()))
+    snapshot = replace(snapshot, observation=seen, report=replace(snapshot.report, slot_wal={slot: 1 << 30}))
 
     assert [passed for _, passed, *_ in slot_checks(CurrentStatus.at(snapshot, TAKEN_S))] == [ok]
 

@@ -14,7 +14,7 @@ from tests.unit.api.sites import linked
 
 def answering(kept, *, up=True):
     value = linked(up=up)
-    return seen(value, linked=replace(value.seen.linked, site=SiteSeen(peer=Progress(kept=kept))))
+    return seen(value, linked=replace(value.observation.linked, site=SiteSeen(peer=Progress(kept=kept))))
 
 
 def test_the_other_sites_directories_are_listed(appliance, node, config):

@@ -45,7 +45,7 @@ def test_a_node_that_removes_itself_learns_from_the_others_that_it_is_gone(appli
     node.value = replace(node.value, raft=replace(node.value.raft, removed_by=("pg2", "pg3")))
     options = ("--yes", "--force", "--config", config, "--timeout", "300ms")
 
-    assert appliance("members", "remove", node.value.seen.me.name, *options).code == 0
+    assert appliance("members", "remove", node.value.observation.me.name, *options).code == 0
     assert appliance("members", "remove", "pg3", *options).code == 5
 
 

@@ -189,7 +189,7 @@ def test_a_plain_terminal_gets_plain_signs():
 
 
 def test_an_answer_that_is_no_cluster_is_3(appliance, node, url, monkeypatch):
-    monkeypatch.setattr(node, "published", lambda: 1 / 0)
+    monkeypatch.setattr(node, "snapshot", lambda: 1 / 0)
     found = appliance("status", "--api", url)
 
     assert found.code == 3

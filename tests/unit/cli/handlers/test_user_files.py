@@ -190,7 +190,7 @@ def test_each_key_of_patronis_file_is_noted_or_refused_with_its_counterpart(key)
 def test_a_broken_queries_file_is_named_by_the_check_and_in_the_log(check, file, queries, message):
     path, logged = file(queries, "queries.yml"), []
     found = check(NODE + f"http: {{queries: {path}}}")
-    SqlMetrics(path, path.parent, 1, lambda: "", lambda _, problem: logged.append(problem)).look(0.0)
+    SqlMetrics(path, path.parent, 1, lambda: "", lambda _, problem: logged.append(problem)).poll(0.0)
 
     assert found.code == 2
     assert [message in text and str(path) in text for text in (found.err, *logged)] == [True, True]

@@ -62,7 +62,7 @@ def test_a_flush_tells_an_archiver_that_is_behind_from_one_that_stands_still(mon
     monkeypatch.setattr(archive, "Monitor", lambda *_: server)
     monkeypatch.setattr(archive, "FLUSH_LIMIT_S", 0.01)
     config = SimpleNamespace(postgresql=SimpleNamespace(socket_dir=tmp_path, port=1))
-    watch = archive.ArchiveWatch(SimpleNamespace(config=config, wal_dir=tmp_path, shown=shown()))
+    watch = archive.ArchiveWatch(SimpleNamespace(config=config, wal_dir=tmp_path, snapshot=shown()))
     watch._archived_lsn = count(1 << 24, step_bytes).__next__
     with pytest.raises(PostgresError) as raised:
         watch.flush()

@@ -67,5 +67,5 @@ def test_r19_a_copy_is_not_removed_by_a_snapshot_that_is_behind_the_log(tmp_path
 @pytest.mark.parametrize(("lacking_bytes", "waits"), [(1 << 20, True), ((1 << 20) - 8, False), (-8, False)])
 def test_a_restore_after_a_failover_waits_for_the_old_primarys_whole_segments(lacking_bytes, waits):
     shown = published(state=enabled(state()))
-    seen = replace(shown.seen, archived=Archived(2, shown.state.appointment.start.lsn - lacking_bytes))
-    assert awaits_inherited(replace(shown, seen=seen), 1 << 20) is waits
+    seen = replace(shown.observation, archived=Archived(2, shown.state.appointment.start.lsn - lacking_bytes))
+    assert awaits_inherited(replace(shown, observation=seen), 1 << 20) is waits

@@ -113,7 +113,7 @@ def shown(rows=ROWS, silent_s=0.0, **told):
     base, view = snapshot(coordinator()), replace(GroupView(2, "group2", health="healthy"), **told)
     links = {name: LinkSeen(link.card, True, silent_s, groups=(view,)) for name, link in base.state.links.items()}
     own = replace(base.report, citus=rows and CitusReport(rows))
-    return replace(base, report=own, seen=replace(base.seen, linked=Linked(links)))
+    return replace(base, report=own, observation=replace(base.observation, linked=Linked(links)))
 
 
 @pytest.mark.parametrize(
@@ -156,8 +156,10 @@ def test_the_coordinators_application_is_healthy_only_if_that_of_each_worker_is(
         link.id: LinkSeen(link.card, True, silent_s, groups=(GroupView(number, "", application_health=health),))
         for number, link in linked_groups(base.state).items()
     }
-    sampled, seen = replace(base.report, load=Load()), replace(base.seen, linked=Linked(links))
-    published = replace(base, seen=seen, report=sampled, reports={**base.reports, base.node: ReportSeen(sampled, 0.0)})
+    sampled, seen = replace(base.report, load=Load()), replace(base.observation, linked=Linked(links))
+    published = replace(
+        base, observation=seen, report=sampled, reports={**base.reports, base.node: ReportSeen(sampled, 0.0)}
+    )
     assert judge(CurrentStatus.at(published, published.taken_s), ()).application == judged
 
 

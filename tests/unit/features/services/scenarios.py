@@ -216,8 +216,12 @@ class Slots(Scenario):
     feature = "slots"
 
     def set_up(self):
-        self.snapshot = seen(self.snapshot, directory=replace(self.snapshot.seen.directory, incarnation="inc-pg1"))
-        self.snapshot = seen(self.snapshot, logical=replace(self.snapshot.seen.logical, present=frozenset({"cdc"})))
+        self.snapshot = seen(
+            self.snapshot, directory=replace(self.snapshot.observation.directory, incarnation="inc-pg1")
+        )
+        self.snapshot = seen(
+            self.snapshot, logical=replace(self.snapshot.observation.logical, present=frozenset({"cdc"}))
+        )
         self.snapshot = replace(self.snapshot, report=replace(self.snapshot.report, postmaster_start=""))
         self.directory = marks.slot_directory(self.local.data_dir, "cdc")
         self.directory.mkdir(parents=True)
@@ -253,7 +257,7 @@ class Link(Scenario):
         if self.state.site is None:
             with suppress(KeyError):  # the other site tries again
                 self.present("secret")
-        linked = self.site_lease.observe(self.state, published("pg2").seen, {})
+        linked = self.site_lease.observe(self.state, published("pg2").observation, {})
         self.snapshot = seen(self.snapshot, linked=linked)
 
     def connect(self, *_):

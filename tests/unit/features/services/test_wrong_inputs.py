@@ -114,7 +114,7 @@ def test_a_slot_that_a_standby_has_lost_is_dropped_elsewhere_only_after_a_client
         reports = {name: replace(each, age_s=60.0) for name, each in node.snapshot.reports.items()}
         node.snapshot = replace(node.snapshot, reports=reports)
     elif lost == "during a restart":
-        node.snapshot = seen(node.snapshot, postmaster=replace(node.snapshot.seen.postmaster, started="later"))
+        node.snapshot = seen(node.snapshot, postmaster=replace(node.snapshot.observation.postmaster, started="later"))
     node.patch(sql, "poll", lambda *_: sql.Polled(True, LSN, {OID: "app"}, {}, frozenset(), {}, {}, None))
     node.work(3)
     assert (node.failures, not node.state.logical_slots.kept) == ([], forgets)
@@ -174,7 +174,7 @@ def test_unarchived_wal_is_dropped_only_when_every_input_says_so(begin, doubt, d
     disk = PlaceSeen() if doubt == "the free space is unknown" else PlaceSeen(free_bytes=1, total_bytes=10 << 30)
     node.snapshot = seen(
         node.snapshot,
-        instance=replace(node.snapshot.seen.instance, lsn=5 << 30),
+        instance=replace(node.snapshot.observation.instance, lsn=5 << 30),
         archived=None if doubt == "the archived position is unknown" else Archived(2, archived_lsn),
         storage=StorageSeen(disk),
     )

@@ -105,5 +105,5 @@ def test_doctor_names_minor_releases_that_lack_a_fix(old, fixed):
     ],
 )
 def test_a_health_check_with_a_slot_passes_only_where_it_is_ready(me, path, slot, status):
-    snapshot = shown(pg3=copy(Readiness.UNPROVEN), me=me).published
+    snapshot = shown(pg3=copy(Readiness.UNPROVEN), me=me).snapshot
     assert health(snapshot, path, {} if slot is None else {"slot": slot}, TAKEN_S) == status

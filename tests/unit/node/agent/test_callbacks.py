@@ -70,10 +70,10 @@ def test_all_are_told_in_order_and_none_is_ended_for_the_next(program, tmp_path)
     events, telling = Said(), program(f'sleep 0.2; echo "$@" >> {tmp_path}/told')
     callbacks = Callbacks(dict.fromkeys(("on_role_change", "on_stop"), (telling, "to")), "shop", 10, events)
     shown = published("pg1")
-    seen = shown.seen
-    standby = replace(shown, seen=replace(seen, instance=replace(seen.instance, in_recovery=True)))
-    down = replace(standby, seen=replace(seen, postmaster=None, instance=None))
-    silent = replace(shown, seen=replace(seen, instance=None))
+    seen = shown.observation
+    standby = replace(shown, observation=replace(seen, instance=replace(seen.instance, in_recovery=True)))
+    down = replace(standby, observation=replace(seen, postmaster=None, instance=None))
+    silent = replace(shown, observation=replace(seen, instance=None))
     for each in (shown, silent, standby, standby, down):
         callbacks.see(each)
 
@@ -86,7 +86,7 @@ def test_scripts_for_patroni_3_get_the_role_master():
     events, shown = Said(), published("pg1")
     callbacks = Callbacks({"on_stop": ("/bin/echo",)}, "shop", 10, events, "master")
     callbacks.see(shown)
-    callbacks.see(replace(shown, seen=replace(shown.seen, postmaster=None, instance=None)))
+    callbacks.see(replace(shown, observation=replace(shown.observation, postmaster=None, instance=None)))
     assert [end["said"] for end in wait_for(events, 1)] == ["on_stop master shop"]
 
 

@@ -27,7 +27,7 @@ class Standby:
 
     def asked(self, epoch=4, policy=POLICY):
         answer = self.failsafe.ask(AskPromise("pg1", epoch))
-        self.failsafe.settle(vouched(), replace(ALONE, notes=self.notes.value), policy)
+        self.failsafe.answer_requests(vouched(), replace(ALONE, notes=self.notes.value), policy)
         return answer.result(0).refused
 
     @property
@@ -101,7 +101,7 @@ def test_a_refusal_is_in_words(node):
 def asking(tmp_path, clock):
     consensus = Consensus(vouched())
     failsafe = Failsafe("pg1", consensus, NotesFile(tmp_path / "notes.json"), lambda: None)
-    failsafe.tell(vouched(), silent(), POLICY)
+    failsafe.request_promises(vouched(), silent(), POLICY)
     return failsafe, consensus
 
 
@@ -110,31 +110,31 @@ def test_a_lease_counts_from_before_the_question(asking, clock):
     began_s = clock.now_s
     assert [(peer, question) for peer, question, _ in consensus.asked] == [("pg2", AskPromise("pg1", 4))]
     clock.now_s += 0.7
-    assert failsafe.hear() is None
-    failsafe.tell(vouched(), silent(), POLICY)
+    assert failsafe.take_confirmation() is None
+    failsafe.request_promises(vouched(), silent(), POLICY)
     assert len(consensus.asked) == 1, "one round at a time"
     consensus.answer(Promise())
-    vouch = failsafe.hear()
+    vouch = failsafe.take_confirmation()
     assert (vouch.epoch, vouch.asked_s, vouch.by) == (4, began_s, {"pg2"})
 
 
 def test_one_that_does_not_promise_is_enough_to_stop(asking, clock):
     failsafe, consensus = asking
     consensus.answer(Promise("has already pledged to primary election 5"))
-    assert failsafe.hear() is None
+    assert failsafe.take_confirmation() is None
     assert failsafe.refusals == {"pg2": "has already pledged to primary election 5"}
-    failsafe.tell(vouched(), silent(), POLICY)
+    failsafe.request_promises(vouched(), silent(), POLICY)
     assert len(consensus.asked) == 1
     clock.now_s += RETRY_S
-    failsafe.tell(vouched(), silent(), POLICY)
+    failsafe.request_promises(vouched(), silent(), POLICY)
     assert len(consensus.asked) == 2
     consensus.asked[-1][2].set_result(encode(AskPromise("pg2", 4)))
-    assert failsafe.hear() is None
+    assert failsafe.take_confirmation() is None
     assert failsafe.refusals == {"pg2": "unexpected response"}
 
 
 def test_nobody_is_asked_when_it_is_off(tmp_path, clock):
     consensus = Consensus(vouched())
     failsafe = Failsafe("pg1", consensus, NotesFile(tmp_path / "notes.json"), lambda: None)
-    failsafe.tell(vouched(), silent(), Policy())
+    failsafe.request_promises(vouched(), silent(), Policy())
     assert consensus.asked == []

@@ -31,7 +31,7 @@ def test_r16_promises_extend_only_the_lease_that_is_held_and_not_fenced(tmp_path
     keeper.adopt()
     before = keeper.lease
 
-    keeper.hear_members(POLICY)
+    keeper.receive_promises(POLICY)
 
     assert (keeper.lease != before, bool(guard.deadlines), keeper.vouched_by is not None) == (extended,) * 3
     assert bool(said.named("lease.vouched")) is extended

@@ -47,7 +47,7 @@ class Node:
         self.consensus.leader = "pg2"
         self.notes = NotesFile(directory / "notes.json")
         self.notes.write(primary().notes)
-        self.seen, self.published, self.slow_renewals = primary(), [], []
+        self.seen, self.snapshots, self.slow_renewals = primary(), [], []
         self.looks = 0
         self.data_dir = directory / "data"
         self.local = local = SimpleNamespace(
@@ -65,16 +65,16 @@ class Node:
             guard=self.guard,
             local=local,
             notes=self.notes,
-            observer=SimpleNamespace(look=self.look, answer=None),
+            observer=SimpleNamespace(look=self.poll, answer=None),
             pending_actions=PendingActions(),
             events=self.said,
             wakeups=Wakeups(),
-            publish=self.published.append,
+            publish=self.snapshots.append,
             on_slow_renewal=self.slow_renewals.append,
         )
         self.stop = StopControl(self.loop)
 
-    def look(self, present, policy, guard, notes, lease, contact_s, reports, log_incarnation):
+    def poll(self, present, policy, guard, notes, lease, contact_s, reports, log_incarnation):
         self.looks, self.reports = self.looks + 1, reports
         contact = None if contact_s is None else self.clock.now_s - contact_s
         return replace(self.seen, notes=notes, lease=lease, contact_s=contact, log_incarnation=log_incarnation)
@@ -94,7 +94,7 @@ class Node:
     @property
     def left_s(self):
         """What is left of the lease as the last look saw it."""
-        lease = self.published[-1].seen.lease
+        lease = self.snapshots[-1].observation.lease
         return None if lease is None else lease.left_s
 
 
@@ -139,8 +139,10 @@ def test_r9a_promises_extend_the_read_lease_only_while_they_cover_the_listed_sta
     node.loop.step()
     node.consensus.answer(ReportAnswer(True, 4, 7, ALL, read_lease_s=2.0))
     node.loop.step()
-    monkeypatch.setattr(node.loop.failsafe, "hear", lambda: Vouched(4, node.clock.now_s, frozenset({"pg2"})))
-    node.loop.keeper.hear_members(POLICY)
+    monkeypatch.setattr(
+        node.loop.failsafe, "take_confirmation", lambda: Vouched(4, node.clock.now_s, frozenset({"pg2"}))
+    )
+    node.loop.keeper.receive_promises(POLICY)
 
     assert reads_left_s(node, (1, ("pg2",))) == pytest.approx(POLICY.lease_s)
     assert reads_left_s(node, (1, ("pg2",)), (2, ("pg3",))) < 2.0
@@ -212,7 +214,7 @@ def test_a_waiting_primary_keeps_its_address_and_its_synchronous_standbys(node):
     for _ in range(8):
         node.confirm(late_s=POLICY.renew_interval_s)
         node.loop.renewer.keep_lease()
-    node.loop.reporter.tell = lambda report, _: reports.append(report)
+    node.loop.reporter.send = lambda report, _: reports.append(report)
     node.loop.renewer.keep_lease()
 
     assert CurrentStatus.at(snapshots[-1], node.clock.now_s).lease_left_s > POLICY.lease_s - POLICY.failure_timeout_s
@@ -301,24 +303,24 @@ def test_r3_a_renewal_is_taken_before_the_look_that_decides_by_it(node):
 
 def test_a_renewal_that_brings_nothing_new_is_taken_and_shown_without_a_look(node):
     node.renewed_once()
-    asked_s, looks, taken_s = node.clock.now_s, node.looks, node.published[-1].taken_s
+    asked_s, looks, taken_s = node.clock.now_s, node.looks, node.snapshots[-1].taken_s
     node.confirm(late_s=0.1)
     node.loop.wait(0.0)
 
     until_s = asked_s + POLICY.lease_s
     assert node.guard.deadlines[-1] == Deadline(4, until_s - POLICY.guard_margin_s, POLICY.guard_margin_s / 2, until_s)
     assert node.looks == looks
-    assert node.published[-1].taken_s == taken_s, "what was seen is as old as before"
-    assert node.published[-1].taken_s + node.left_s == until_s
-    assert taken_s - node.published[-1].seen.contact_s == asked_s
-    assert set(node.published[-1].reports) == set(ALL)
+    assert node.snapshots[-1].taken_s == taken_s, "what was seen is as old as before"
+    assert node.snapshots[-1].taken_s + node.left_s == until_s
+    assert taken_s - node.snapshots[-1].observation.contact_s == asked_s
+    assert set(node.snapshots[-1].reports) == set(ALL)
 
 
 def left_for_a_look(node):
     """Whether it goes on to a look instead of taking the answer while it waits."""
-    shown = len(node.published)
+    shown = len(node.snapshots)
     node.loop.wait(0.0)
-    return len(node.published) == shown
+    return len(node.snapshots) == shown
 
 
 def test_a_renewal_that_brings_news_is_worth_a_look(node):
@@ -365,14 +367,14 @@ def test_an_adopted_lease_lasts_until_the_guards_deadline(node):
     node.loop.step()
 
     assert node.left_s == 3.0
-    assert node.published[-1].rule == "at_rest"
+    assert node.snapshots[-1].rule == "at_rest"
 
 
 def test_a_node_that_was_removed_says_so_once_until_it_is_taken_back(node):
     for by in ((), ("pg2", "pg3"), ("pg2", "pg3"), (), ("pg3",)):
         node.consensus.removed_by = by
         node.loop.step()
-        assert node.published[-1].raft.removed_by == by
+        assert node.snapshots[-1].raft.removed_by == by
     assert node.said.named("raft.removed") == [{"by": ("pg2", "pg3")}, {"by": ("pg3",)}]
 
 
@@ -380,7 +382,7 @@ def test_r13a_nothing_is_decided_while_the_log_holds_a_recovery_that_is_not_appl
     node.consensus.incarnation = 7
     node.loop.step()
 
-    assert (node.published[-1].rule, node.guard.calls) == ("wait_for_log", [])
+    assert (node.snapshots[-1].rule, node.guard.calls) == ("wait_for_log", [])
 
 
 def test_r9_a_new_process_that_has_not_read_its_log_yet_is_still_on_its_way_back(node):

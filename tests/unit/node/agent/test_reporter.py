@@ -55,8 +55,8 @@ def reporter(peers):
 
 def turn(reporter, report):
     """As the control loop does it: first what has come, then what is to be said."""
-    confirmed = reporter.hear()
-    reporter.tell(report, INTERVAL_S)
+    confirmed = reporter.take_response()
+    reporter.send(report, INTERVAL_S)
     return confirmed
 
 
@@ -142,8 +142,8 @@ def test_a_vote_for_another_position_is_news(peers, reporter):
 def test_an_interval_that_has_become_shorter_is_kept_at_once(peers, reporter, clock):
     turn(reporter, QUIET)
     peers.answer()
-    reporter.hear()
-    reporter.tell(QUIET, 0.125)
+    reporter.take_response()
+    reporter.send(QUIET, 0.125)
 
     assert reporter.due_s() == clock.now_s + 0.125
 
@@ -232,9 +232,9 @@ def test_without_a_leader_nothing_is_sent(peers, reporter):
 
 def answered(peers, reporter, sent=QUIET, **answer):
     """Tell one report and hear the answer to it."""
-    reporter.tell(sent, 0.0)
+    reporter.send(sent, 0.0)
     peers.answer(**answer)
-    return reporter.hear()
+    return reporter.take_response()
 
 
 ALL = heard(report("pg1"), report("pg2"))
@@ -294,8 +294,8 @@ def test_reports_that_a_new_raft_leader_lacks_stay_while_they_are_recent(peers, 
     ages_s = []
     for number, reports in enumerate((heard(report("pg1")), {}, {}, {})):
         clock.now_s = peers.contact_s = clock.now_s + 0.4
-        reporter.tell(replace(QUIET, timeline=number), INTERVAL_S)
+        reporter.send(replace(QUIET, timeline=number), INTERVAL_S)
         peers.answer(term=min(number, 1), reports=reports)
-        reporter.hear()
+        reporter.take_response()
         ages_s += [seen.age_s for seen in reporter.reports(clock.now_s).values()]
     assert [age_s - ages_s[0] for age_s in ages_s] == pytest.approx([0, 0.6, 1.2])

@@ -200,7 +200,7 @@ def test_r6_positions_hold_when_the_look_before_showed_that_no_more_wal_comes(tm
     """A look takes time: its positions may be older than the end of a receiver that it does not show any more."""
     local = nothing_there(tmp_path)
     local.files.pending = lambda *_: {}
-    for question in ("look_at_loaded", "settings_differ", "refuses_reload"):
+    for question in ("check_loaded", "settings_differ", "refuses_reload"):
         setattr(local.files, question, lambda *_: None)
     observer = observer_of(primary().me, local)
     runs = replace(STATUS, postmaster=Postmaster(99, 0.0, tmp_path))
@@ -209,15 +209,15 @@ def test_r6_positions_hold_when_the_look_before_showed_that_no_more_wal_comes(tm
         said = LOOKED
         for change in changes:
             said = said.replace(*change)
-        local.monitor.look = lambda _: read_answer(said, StatusCache(), 150014)[0]
-        return observer.look(state(), Policy(), runs, Notes(), None, None, {}).instance.moving
+        local.monitor.poll = lambda _: read_answer(said, StatusCache(), 150014)[0]
+        return observer.poll(state(), Policy(), runs, Notes(), None, None, {}).instance.moving
 
     detached = ('"user=x host=10.0.0.1 port=5432"', '""'), ('"receiver": {', '"receiver": null, "x": {')
     assert [moving(), moving(*detached), moving(*detached)] == [True, True, False]
     moving(detached[1])
     assert [moving(*detached), moving(*detached)] == [True, False], "without a receiver it had a source still"
-    local.monitor.look = lambda _: None
-    assert observer.look(state(), Policy(), runs, Notes(), None, None, {}).instance is None
+    local.monitor.poll = lambda _: None
+    assert observer.poll(state(), Policy(), runs, Notes(), None, None, {}).instance is None
     assert moving(*detached), "another PostgreSQL may run since"
 
 
@@ -227,7 +227,7 @@ def test_an_election_is_as_old_as_this_process_has_seen_one_open_without_a_pause
 
     def electing_s(present, later_s):
         clock.now_s += later_s
-        return observer.look(present, Policy(), STATUS, Notes(), None, None, {}).electing_s
+        return observer.poll(present, Policy(), STATUS, Notes(), None, None, {}).electing_s
 
     assert electing_s(state(), 9.0) == 0.0
     assert electing_s(vacant(), 2.0) == 2.0
@@ -242,7 +242,7 @@ def test_r12_a_replaced_directory_is_no_older_than_it_was_seen_whatever_the_wall
 
     def kept_s(by_the_wall_clock_s):
         local.builder.replaced_kept_s = lambda: by_the_wall_clock_s
-        return observer.look(ClusterState(), Policy(), STATUS, Notes(), None, None, {}).replaced_kept_s
+        return observer.poll(ClusterState(), Policy(), STATUS, Notes(), None, None, {}).replaced_kept_s
 
     clock.now_s += 9000.0
     assert kept_s(None) is None
@@ -258,13 +258,13 @@ def test_idle_replay_is_measured_for_one_startup_process_at_a_time(tmp_path, mon
     monkeypatch.setattr(replay, "_used_by_startup", lambda _: used[0])
     monkeypatch.setattr(reader, "inspect", lambda *_, **__: replace(FOUND, standby_signal=True))
     local, pending_actions = nothing_there(tmp_path), PendingActions()
-    local.monitor.look = lambda _: None
+    local.monitor.poll = lambda _: None
     observer = observer_of(primary().me, local, pending_actions)
     runs = replace(STATUS, postmaster=Postmaster(99, 0.0, tmp_path))
 
     def still_s(guard, later_s=1.0):
         clock.now_s += later_s
-        return observer.look(state(), Policy(), guard, Notes(), None, None, {}).replay_still_s
+        return observer.poll(state(), Policy(), guard, Notes(), None, None, {}).replay_still_s
 
     assert max(still_s(runs) for _ in range(12)) > 5.0
     pending_actions.stop_s, used[0] = clock.now_s, None
@@ -279,11 +279,11 @@ def test_idle_replay_is_measured_for_one_startup_process_at_a_time(tmp_path, mon
 def test_r11_a_bad_pid_file_is_no_crash_while_the_guard_is_silent(tmp_path, fault):
     local = nothing_there(tmp_path)
     local.data_dir.mkdir()
-    local.monitor.look = lambda _: None
+    local.monitor.poll = lambda _: None
     observer, file = observer_of(primary().me, local), local.data_dir / "postmaster.pid"
 
     def runs():
-        return observer.look(ClusterState(), Policy(), None, Notes(), None, None, {}).postmaster is not None
+        return observer.poll(ClusterState(), Policy(), None, Notes(), None, None, {}).postmaster is not None
 
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=local.data_dir) as postmaster:
         file.write_text(f"{postmaster.pid}\n")

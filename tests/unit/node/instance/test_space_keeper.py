@@ -30,7 +30,7 @@ BOTH = ("pg2", "pg3")
 )
 def test_a_standby_of_unknown_space_is_not_full(reports, connected, snapshot_age_s, terminates):
     seen = primary(instance=instance(primary=True, senders=senders(*connected)))
-    standbys = streaming_standbys(SimpleNamespace(reports=reports, seen=seen, taken_s=0.0), snapshot_age_s)
+    standbys = streaming_standbys(SimpleNamespace(reports=reports, observation=seen, taken_s=0.0), snapshot_age_s)
     watch = FillerWatch()
     for step in range(2):
         written = step * 10 * MIB

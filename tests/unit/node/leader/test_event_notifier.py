@@ -50,23 +50,23 @@ def posted(monkeypatch):
 def test_what_could_not_be_noted_is_not_told_again(consensus, posted):
     log = Log()
     one = event_notifier.EventNotifier("shop", WebhooksSection(urls=("http://10.0.0.9/x",)), consensus, log)
-    one.look()
-    one.look()
+    one.poll()
+    one.poll()
     assert [headers["X-Appliance-Delivery"] for headers in posted] == ["shop-1", "shop-2"]
     assert log.kinds == [("cluster.event", 1), ("cluster.event", 2)]
     assert consensus.noted == ["told-2", "told-2"], "it is noted as soon as that can be"
     consensus.state = replace(consensus.state, told=2)
-    one.look()
+    one.poll()
     assert len(consensus.noted) == 2
 
 
 def test_a_new_leader_lets_the_old_one_note_how_far_it_has_come(consensus, posted):
     one = event_notifier.EventNotifier("shop", WebhooksSection(urls=("http://10.0.0.9/x",)), consensus, Log())
     consensus.leading_since_s = boottime_s()
-    one.look()
+    one.poll()
     consensus.state = replace(consensus.state, told=1)
     consensus.leading_since_s -= event_notifier.HANDOVER_S
-    one.look()
+    one.poll()
     assert [headers["X-Appliance-Delivery"] for headers in posted] == ["shop-2"]
 
 
@@ -82,13 +82,13 @@ def test_an_old_leader_finishes_if_there_is_time_and_notes_it_in_any_case(consen
     monkeypatch.setattr(event_notifier, "post", post)
     monkeypatch.setattr(event_notifier, "boottime_s", lambda: sum(passed_s))
     one = event_notifier.EventNotifier("shop", WebhooksSection(urls=("http://10.0.0.9/x",)), consensus, Log())
-    one.look()
-    one.look()
+    one.poll()
+    one.poll()
     assert consensus.noted == [noted, noted]
 
 
 def test_an_event_whose_delivery_a_shutdown_interrupts_is_left_to_the_next_leader(consensus, monkeypatch):
     one = event_notifier.EventNotifier("shop", WebhooksSection(urls=("http://10.0.0.9/x",)), consensus, Log())
     monkeypatch.setattr(event_notifier, "post", lambda *_: one.stop() or "HTTP 503")
-    one.look()
+    one.poll()
     assert consensus.noted == []

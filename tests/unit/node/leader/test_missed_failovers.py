@@ -18,7 +18,7 @@ def standstills():
 
 def look(standstills, contact_s, *, term=3, leads=False):
     view = View(state(), 7, term, "pg1" if leads else "pg2", leads, 0.0 if leads else None, contact_s)
-    standstills.hear(view, POLICY)
+    standstills.track(view, POLICY)
 
 
 def test_the_first_raft_leader_after_a_time_without_a_majority_tells_of_it(standstills):

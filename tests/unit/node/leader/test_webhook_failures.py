@@ -51,7 +51,7 @@ def notifier(receiver):
         after = {"postgresql.parameters.app.key": "FAKE4"}
         event = Event(len(consensus.state.events) + 1, "", "config.changed", "", "changed", after=after)
         consensus.state = state(events=(*consensus.state.events, event))
-        made.look()
+        made.poll()
 
     return made, log, deliver
 

@@ -36,7 +36,7 @@ def looks(made, told):
     watched = Renewal(TlsSection(ca=files.ca, cert=files.cert, key=files.key), told.append)
 
     def look():
-        watched.look()
+        watched.poll()
         return without_authorities(watched.seen)
 
     return look
@@ -104,7 +104,7 @@ def test_a_certificate_that_does_not_name_postgresqls_host_is_told_before_it_mat
     files = made.member("n1", hosts=named)
     os.chown(files.key, os.geteuid(), -1)
     watched = Renewal(TlsSection(ca=files.ca, cert=files.cert, key=files.key), told.append, host)
-    watched.look()
+    watched.poll()
 
     problem = f"it does not include PostgreSQL's host {host}; reissue it with --host {host}"
     assert (watched.seen.problem, watched.seen.usable) == ("" if found else problem, True)
@@ -116,13 +116,13 @@ def test_a_key_that_postgresql_refuses_is_told(made, told):
     files.key.chmod(0o644)
     section = TlsSection(ca=files.ca, cert=files.cert, key=files.key)
     watched, witness = Renewal(section, told.append, "10.0.0.1"), Renewal(section, told.append)
-    watched.look()
-    witness.look()
+    watched.poll()
+    witness.poll()
 
     assert watched.seen.problem == f"tls.key: {files.key} has mode 0644, which PostgreSQL refuses; make it 0600"
     assert witness.seen.problem == ""
     files.key.chmod(0o600)
-    watched.look()
+    watched.poll()
     assert watched.seen.problem == ""
 
 
@@ -200,7 +200,7 @@ def test_the_key_may_lie_elsewhere(made, tmp_path):
     elsewhere = tmp_path / "safe.key"
     section.issuing_key.rename(elsewhere)
     watched = Renewal(section.model_copy(update={"ca_key": elsewhere}), lambda _: None)
-    watched.look()
+    watched.poll()
 
     assert watched.seen is not None
     assert watched.seen.problem == ""
@@ -213,18 +213,18 @@ def test_it_tells_who_has_signed_it_and_whom_the_node_trusts(made, tmp_path):
     watched = Renewal(TlsSection(ca=files.ca, cert=files.cert, key=files.key), lambda _: None)
     first = subject_of(made.authority.certificate).member
 
-    watched.look()
+    watched.poll()
     assert (watched.seen.issuer, watched.seen.trusts) == (first, (first,))
 
     begin_rotation(tmp_path, timedelta(days=1))
-    watched.look()
+    watched.poll()
     assert watched.seen.issuer == first
     assert watched.seen.trusts == (*(subject_of(each).member for each in read(files.ca)),)
     assert len(watched.seen.trusts) == 2
 
     files.cert.write_text("nothing")
     files.ca.unlink()
-    watched.look()
+    watched.poll()
     assert (watched.seen.issuer, watched.seen.trusts) == ("", ())
 
 
@@ -249,8 +249,8 @@ def test_a_clock_that_is_ahead_leaves_a_certificate_that_the_others_accept(
     measured = ReportSeen(report("n1"), 0.0, ClockSeen(ahead.total_seconds()))
     watched.see(SimpleNamespace(node="n1", reports={"n1": measured}))
 
-    watched.look()
-    watched.look()
+    watched.poll()
+    watched.poll()
 
     assert files.problem() is None
     assert len(told) == renewals

@@ -27,9 +27,9 @@ def test_a_running_job_is_adopted_any_number_of_times(tmp_path, process):
     Progress(tmp_path / TOLD_FILE).phase("copying", 1, 2)
     for job in (Job.adopt(tmp_path), Job.adopt(tmp_path)):
         assert (job.kind, job.pid, job.label) == ("clone", process.pid, ("n2", 7, False))
-        assert (job.look().running, job.look().phase, job.owns(process.pid)) == (True, "copying", True)
+        assert (job.poll().running, job.poll().phase, job.owns(process.pid)) == (True, "copying", True)
     job.kill()
-    assert job.look().error == "terminated with no result in phase 'copying'"
+    assert job.poll().error == "terminated with no result in phase 'copying'"
     assert process.wait(10) == -signal.SIGKILL
     assert Job.adopt(tmp_path) is None
 
@@ -37,7 +37,7 @@ def test_a_running_job_is_adopted_any_number_of_times(tmp_path, process):
 def test_a_result_is_found_until_it_is_processed(tmp_path, process):
     Progress(tmp_path / TOLD_FILE).failed("no WAL", needs_clone=True)
     process.communicate(b"\n")
-    assert Job.adopt(tmp_path).look().needs_clone
+    assert Job.adopt(tmp_path).poll().needs_clone
     Job.adopt(tmp_path).forget()
     assert Job.adopt(tmp_path) is None
 

@@ -15,8 +15,8 @@ def test_the_descriptor_is_readable_when_the_job_has_ended(tmp_path, monkeypatch
         (tmp_path / "output.log").touch()
         job = Job(Discard(Path("unused")), tmp_path, process)
         assert not select.select([job.fileno()], [], [], 0.1)[0]
-        assert job.look().running
+        assert job.poll().running
         process.kill()
         assert select.select([job.fileno()], [], [], 10)[0]
-        assert "terminated with signal 9" in job.look().error
+        assert "terminated with signal 9" in job.poll().error
         assert job.fileno() is None

@@ -12,14 +12,14 @@ PRESENT = with_members(state(), TAGGED)
 
 def test_who_is_waited_for_follows_the_primary():
     watch = CascadeWatch("pg3")
-    assert watch.look(PRESENT, POLICY, ALL, instance(), 1000.0) == "pg2"
+    assert watch.poll(PRESENT, POLICY, ALL, instance(), 1000.0) == "pg2"
     named = with_members(synchronous(sync(1, "pg2", "pg3")), TAGGED)
-    assert watch.look(named, POLICY, ALL, instance(), 1000.0) == ""
+    assert watch.poll(named, POLICY, ALL, instance(), 1000.0) == ""
 
 
 def test_one_that_sends_nothing_is_left_for_a_minute():
     watch, there = CascadeWatch("pg3"), instance(upstream="10.0.0.2:5432", streaming=False)
-    assert watch.look(PRESENT, POLICY, ALL, replace(there, silent_s=4.0), 1000.0) == "pg2"
-    assert watch.look(PRESENT, POLICY, ALL, replace(there, silent_s=5.1), 1001.0) == ""
-    assert watch.look(PRESENT, POLICY, ALL, instance(), 1060.0) == ""
-    assert watch.look(PRESENT, POLICY, ALL, instance(), 1061.0) == "pg2"
+    assert watch.poll(PRESENT, POLICY, ALL, replace(there, silent_s=4.0), 1000.0) == "pg2"
+    assert watch.poll(PRESENT, POLICY, ALL, replace(there, silent_s=5.1), 1001.0) == ""
+    assert watch.poll(PRESENT, POLICY, ALL, instance(), 1060.0) == ""
+    assert watch.poll(PRESENT, POLICY, ALL, instance(), 1061.0) == "pg2"

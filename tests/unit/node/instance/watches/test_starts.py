@@ -35,24 +35,24 @@ def watch(tmp_path):
 
 
 def test_failures_in_a_row_are_counted_until_postgresql_answers(watch):
-    assert watch.look(IDLE, answered=False, now_s=10) is None
-    assert watch.look(ended(7), answered=False, now_s=11) == FailedStart(0, 1, "no room")
-    assert watch.look(ended(7), answered=False, now_s=12) == FailedStart(1, 1, "no room")
-    assert watch.look(ended(8), answered=False, now_s=13) == FailedStart(0, 2, "no room")
-    assert watch.look(ended(8), answered=True, now_s=14) is None
-    assert watch.look(ended(8), answered=False, now_s=15) is None
+    assert watch.poll(IDLE, answered=False, now_s=10) is None
+    assert watch.poll(ended(7), answered=False, now_s=11) == FailedStart(0, 1, "no room")
+    assert watch.poll(ended(7), answered=False, now_s=12) == FailedStart(1, 1, "no room")
+    assert watch.poll(ended(8), answered=False, now_s=13) == FailedStart(0, 2, "no room")
+    assert watch.poll(ended(8), answered=True, now_s=14) is None
+    assert watch.poll(ended(8), answered=False, now_s=15) is None
 
 
 def test_a_start_that_did_not_come_to_a_postmaster_is_counted_too(watch):
-    assert watch.look(IDLE, answered=False, now_s=10, refused="work_mem: no") == FailedStart(0, 1, "work_mem: no")
-    assert watch.look(IDLE, answered=False, now_s=12) == FailedStart(2, 1, "work_mem: no")
-    assert watch.look(IDLE, answered=False, now_s=13, refused="work_mem: no") == FailedStart(0, 2, "work_mem: no")
-    assert watch.look(ended(7), answered=False, now_s=14) == FailedStart(0, 3, "no room")
+    assert watch.poll(IDLE, answered=False, now_s=10, refused="work_mem: no") == FailedStart(0, 1, "work_mem: no")
+    assert watch.poll(IDLE, answered=False, now_s=12) == FailedStart(2, 1, "work_mem: no")
+    assert watch.poll(IDLE, answered=False, now_s=13, refused="work_mem: no") == FailedStart(0, 2, "work_mem: no")
+    assert watch.poll(ended(7), answered=False, now_s=14) == FailedStart(0, 3, "no room")
 
 
 @pytest.mark.parametrize("status", [ended(7, code=0), ended(7, code=None, signal=9), None])
 def test_a_killed_or_stopped_postmaster_is_no_failed_start(watch, status):
-    assert watch.look(status, answered=False, now_s=10) is None
+    assert watch.poll(status, answered=False, now_s=10) is None
 
 
 @pytest.mark.parametrize(
@@ -86,20 +86,20 @@ ENDED = "startup process (PID 9) exited with exit code 1"
 )
 def test_a_crash_is_reported_with_its_own_cause(watch, tmp_path, ran, line, message):
     (tmp_path / "postgres.log").write_text(f"FATAL:  no room\nLOG:  {line}\n")
-    watch.look(IDLE, answered=ran, now_s=10)
-    seen = SimpleNamespace(failed_start=watch.look(ended(7), answered=False, now_s=11))
+    watch.poll(IDLE, answered=ran, now_s=10)
+    seen = SimpleNamespace(failed_start=watch.poll(ended(7), answered=False, now_s=11))
     assert wait_after_failed_start(seen).because == f"PostgreSQL {message}"
 
 
 def test_a_failed_start_after_a_shutdown_is_no_crash(watch):
-    watch.look(IDLE, answered=True, now_s=10)
-    watch.look(ended(7, code=0), answered=False, now_s=11)
-    assert watch.look(ended(8), answered=False, now_s=12) == FailedStart(0, 1, "no room")
+    watch.poll(IDLE, answered=True, now_s=10)
+    watch.poll(ended(7, code=0), answered=False, now_s=11)
+    assert watch.poll(ended(8), answered=False, now_s=12) == FailedStart(0, 1, "no room")
 
 
 def test_recovery_is_suspected_only_after_the_other_remedies_have_had_their_turn(tmp_path):
     log = tmp_path / "postgres.log"
     log.write_text("LOG:  ending log output to stderr\n")
     watch = StartWatch(log)
-    suspected = [watch.look(ended(pid), answered=False, now_s=pid).in_recovery for pid in range(1, 7)]
+    suspected = [watch.poll(ended(pid), answered=False, now_s=pid).in_recovery for pid in range(1, 7)]
     assert suspected == [False, False, False, False, False, True]
