@@ -276,22 +276,22 @@ def test_what_is_known_of_the_certificate_is_what_the_last_look_saw(certs):
     seen = own.certificate
     tls.cert.unlink()
     assert own.certificate is seen
-    own.poll()
+    own.look()
     assert own.certificate == CertificateStatus(
         None, f"cannot read {tls.cert}: No such file or directory; install the file"
     )
     certs.member("n1", valid_for=30 * DAY)
-    own.poll()
+    own.look()
     assert own.certificate == CertificateStatus(tls.expires_at(), None)
 
 
 def test_a_look_at_what_did_not_change_costs_no_trial(certs, monkeypatch):
     own = contexts(certs.member("n1"), "n1")
     seen = own.certificate
-    own.poll()
+    own.look()
     assert own.certificate is seen
     monkeypatch.setattr("raft.tls.TRIAL_S", 0.0)
-    own.poll()
+    own.look()
     assert own.certificate is not seen
     assert own.certificate == seen
 
@@ -301,7 +301,7 @@ def test_a_certificate_that_expires_is_said_to_have_at_the_next_look(certs):
     own = contexts(tls, "n1")
     assert own.certificate.problem is None
     time.sleep(max(0.0, (tls.expires_at() - now()).total_seconds()) + 0.1)
-    own.poll()
+    own.look()
     assert own.certificate.problem == (
         f"the certificate in {tls.cert} expired on {certificates.words(tls.expires_at())}: renew it"
     )
@@ -311,7 +311,7 @@ def test_a_certificate_of_somebody_else_is_a_problem_in_words(certs):
     tls = certs.member("n1")
     own = contexts(tls, "n1")
     certs.member("n2", file="n1")
-    own.poll()
+    own.look()
     assert own.certificate == CertificateStatus(
         tls.expires_at(),
         (

@@ -38,7 +38,7 @@
 - name: Get a token
   ansible.builtin.command: >-
     {{ router_command }} invite {{ router_prefix }}{{ now().timestamp() | int }} -o json
-    --role={{ router_roles | map('quote') | join(' --role=') }}
+    --user={{ router_roles | map('quote') | join(' --user=') }}
   delegate_to: "{{ router_member.item }}"
   register: router_invitation
   changed_when: true
