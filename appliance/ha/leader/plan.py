@@ -97,7 +97,9 @@ def reach_oldest_format(situation: Situation) -> Plan | None:
         return Plan(f"waiting for {', '.join(outdated)} to be stopped or upgraded")
     if (agreed := raise_format(situation)) is not None:
         return agreed
-    if situation.leader.leading_s <= situation.policy.all_heard_after_s:
+    # A connected peer without a report may run an older release, and its vote would commit the step that stops it.
+    has_silent_peer = not situation.leader.connected <= supported.keys()
+    if has_silent_peer or situation.leader.leading_s <= situation.policy.all_heard_after_s:
         return Plan("waiting for the members' first reports")
     return Plan(f"all running members support state format {OLDEST_FORMAT}", (RaiseFormat(OLDEST_FORMAT),))
 

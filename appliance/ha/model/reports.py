@@ -424,6 +424,8 @@ class LeaderSeen:
     long"""
     replicas: frozenset[str] = frozenset()
     """all Raft peers, voting or not, registered as members or not"""
+    connected: frozenset[str] = frozenset()
+    """the other Raft peers with which it has a connection"""
     log_incarnation: int = 0
     """the Raft cluster generation that it leads (R13a)"""
     idle_s: Mapping[str, float] = field(default_factory=dict)

@@ -407,6 +407,7 @@ class Coordinator:
             away_s=self._away_s(view, now_s),
             standstill=self._missed_failovers.last,
             replicas=consensus.members.names,
+            connected=frozenset(peer.name for peer in consensus.peers if peer.connected),
             log_incarnation=consensus.incarnation,
             idle_s=self._progress.idle_s(now_s),
             primary_stall_s=self._primary_stall_s(now_s, policy),

@@ -822,3 +822,11 @@ def test_r9_a_failure_timeout_that_has_become_shorter_counts_from_then_on():
 def test_below_the_oldest_format_a_vacant_cluster_only_raises_it(number, reports, leading_s, expected):
     present = state(format=number, lease=LeaseStatus.EXPIRED)
     assert commands(situation(present, reports, leading_s=leading_s, replicas=frozenset(NAMES))) == expected
+
+
+def test_the_oldest_format_waits_for_a_connected_peer_that_has_not_reported():
+    def planned(*connected):
+        peers = {"replicas": frozenset(NAMES), "connected": frozenset(connected)}
+        return commands(situation(state(format=5), knowing(7, 7), leading_s=9.0, **peers))
+
+    assert (planned("pg2", "pg3"), planned("pg2")) == ([], [RaiseFormat(6)])
