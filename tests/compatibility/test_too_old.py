@@ -26,6 +26,8 @@ def test_the_check_and_the_node_both_name_the_way(release):
         checked = standby.command("upgrade", "check")
         assert checked.returncode == 4, checked
         assert "0.6.0 first, or stop all nodes" in " ".join(checked.stdout.split())
+        status = standby.command("status")
+        assert (status.returncode, "runs a release before 0.6.0" in status.stderr) == (1, True), status
 
         standby.end(signal.SIGTERM)
         standby.start()

@@ -65,7 +65,7 @@ class Client:
         return document_of(self.get(path))
 
     def cluster(self) -> Document:
-        return self.view("/api/v1/cluster")
+        return expect_known_release(self.view("/api/v1/cluster"))
 
     def view(self, path: str) -> Document:
         document: Document = self.best(path).body
@@ -309,6 +309,14 @@ def leader_of(view: Document) -> str | None:
     """Return the primary or the standby leader."""
     leader: str | None = view["primary"] or (view.get("standby") or {}).get("leader")
     return leader
+
+
+def expect_known_release(view: Document) -> Document:
+    """Refuse the status of a node before 0.6.0, which lacks fields that the commands read."""
+    if "cluster_health" not in view:
+        message = f"{view['node']} runs a release before 0.6.0; use that release's command line"
+        raise CommandError(Code.FAILED, message, ["`appliance upgrade check` shows how to upgrade it"])
+    return view
 
 
 def cluster_problems(view: Document) -> list[Document]:

@@ -26,7 +26,7 @@ def check(output: Format) -> int:
     target = find_target()
     configs = [load(file) for file in target.configs]  # this version must be able to parse them
     client = Client(target.endpoints)
-    view, operations = client.cluster(), client.read("/api/v1/operations")["operations"]
+    view, operations = client.view("/api/v1/cluster"), client.read("/api/v1/operations")["operations"]
     results = list(outdated_checks(view, client.read("/api/v1/routers")["routers"] if view.get("routers") else []))
     if not results:  # the other checks read fields that an earlier release lacks
         results = [*checks(view, operations, __version__, FORMAT), *protection_checks(client, view, configs)]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from appliance.background import in_background
 from appliance.cli.client import contexts
-from appliance.cli.client.api import Document, Subject, narrowed
+from appliance.cli.client.api import Document, Subject, expect_known_release, narrowed
 from appliance.cli.client.target import Endpoint, context_target, node_url
 from appliance.cli.handlers import doctor
 from appliance.cli.term.exits import Code, CommandError
@@ -72,6 +72,7 @@ class Survey:
         return max(stale, key=lambda status: status.applied_index)
 
     def _parse(self, name: str, view: Document, source: Endpoint) -> _Status:
+        expect_known_release(view)
         found = doctor.cluster_findings(view) if self._check_hosts else doctor.reported_findings(view)
         urls = {str(m["name"]): source.url if m["name"] == view["node"] else str(m["api_url"]) for m in view["members"]}
         row = replace(row_of(name, narrowed(view, self._only)), findings=tuple(map(_as_text, found)))
