@@ -29,11 +29,10 @@ groups:
           summary: "{{ $labels.name }} has no contact with a Raft quorum"
           description: "Start the missing nodes or repair the network. If all nodes alert, failover is impossible."
       # The cluster's verdict. These two rules leave out the findings that another rule reports, and the outdated view
-      # of a node that has lost the quorum which the others have. A node before 0.5.0 exports only appliance_problems.
+      # of a node that has lost the quorum which the others have.
       # A pending ApplianceNoPrimary does not count, because a primary that keeps crashing would restart their clocks.
       - alert: ApplianceCritical
-        expr: max by (scope) ((appliance_finding{severity="critical"}
-          or appliance_problems{severity="critical"} unless on (scope, name) appliance_finding)
+        expr: max by (scope) (appliance_finding{severity="critical"}
           unless on (scope, code, member) appliance_application_finding
           unless on (scope, code) ALERTS{severity="critical", code!=""}
           unless on (scope, name) (appliance_quorum == 0 and on (scope) appliance_quorum == 1)) > 0
@@ -44,8 +43,7 @@ groups:
           summary: "{{ $labels.scope }}: the cluster has a critical problem"
           description: "Run `appliance status` to see each problem and its suggested fix."
       - alert: ApplianceDegraded
-        expr: max by (scope) ((appliance_finding{severity="degraded"}
-          or appliance_problems{severity="degraded"} unless on (scope, name) appliance_finding)
+        expr: max by (scope) (appliance_finding{severity="degraded"}
           unless on (scope, code, member) appliance_application_finding
           unless on (scope, code) ALERTS{severity=~"critical|warning", code!=""}
           unless on (scope, name) (appliance_quorum == 0 and on (scope) appliance_quorum == 1)) > 0

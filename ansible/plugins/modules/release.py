@@ -40,7 +40,7 @@ def for_pip(module, source, unpacked, path):
             yield [source]
             return
         yield ["--no-deps", source]
-        yield from from_lock(next(path.glob("lib/python*/site-packages"))) or [[source]]
+        yield from from_lock(next(path.glob("lib/python*/site-packages")))
         return
     unpacked.mkdir()
     module.run_command(["tar", "-xf", source, "-C", str(unpacked), "--strip-components=1"], check_rc=True)
@@ -63,10 +63,9 @@ def has_own_wheels(module, path):
 
 
 def from_lock(directory):
-    """Return pip's arguments for the build tools and the libraries. Releases before 0.4.0 have no lock."""
+    """Return pip's arguments for the build tools and the libraries."""
     lock = directory / "appliance/lock"
-    names = ("build.txt", "runtime.txt") if lock.exists() else ()
-    return [[*UNRESOLVED, "--require-hashes", "-r", str(lock / name)] for name in names]
+    return [[*UNRESOLVED, "--require-hashes", "-r", str(lock / name)] for name in ("build.txt", "runtime.txt")]
 
 
 def install(module, path):
