@@ -43,6 +43,13 @@ def test_the_changelog_names_what_was_removed():
     assert [name for name in REMOVED if f"`{name.split()[-1]}`" not in changelog] == []
 
 
+def test_no_playbook_uses_a_removed_option():
+    tasks = [task for file in (REPOSITORY / "ansible").rglob("*.yml") for task in file.read_text().split("- name:")]
+    for name in (name for name in REMOVED if name.startswith("option ")):
+        _, _, *command, option = name.split()
+        assert [task for task in tasks if " ".join(command) in task and option in task] == [], name
+
+
 def test_a_removed_command_is_noticed():
     with patch.dict(ENTRIES):  # unlike monkeypatch, this restores the order, which the CLI reference follows
         del ENTRIES["tokens"]

@@ -88,7 +88,7 @@ def expect_tenants_apart(cluster: Cluster) -> None:
     blog = primary.command("dsn", "--user", "blog", "--database", "blog").stdout.strip()
     with psycopg.connect(blog) as owner:
         owner.execute(TENANTS)
-    token = primary.command("router", "invite", "--role", "blog").stdout.strip()
+    token = primary.command("router", "invite", "--user", "blog").stdout.strip()
     for program in (str(stable_pgbouncer()), "pgbouncer"):
         with Router(cluster, pgbouncer=program, token=token) as router:
             pooled = make_conninfo(blog, host="127.0.0.1", port=router.port, sslmode="disable")

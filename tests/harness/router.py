@@ -30,7 +30,7 @@ def current_pgbouncer():
 
 
 def invite(node, *words):
-    done = node.command("router", "invite", "--role", "app", *words)
+    done = node.command("router", "invite", "--user", "app", *words)
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 

@@ -247,7 +247,7 @@ def install_router_by_hand(example):
         "rm -r /etc/appliance /var/lib/appliance-router /etc/systemd/system/appliance-router.service;"
         "systemctl daemon-reload"
     )
-    token = example.hosts["pg1"].run("appliance router invite web --role app")
+    token = example.hosts["pg1"].run("appliance router invite web --user app")
     application.run(f"cd /root; cat >token\n{script}", given=token.encode())
     wait_until(lambda: application.run(INSERT), 120, "the application writes")
     assert application.run("systemctl is-enabled appliance-router") == "enabled"

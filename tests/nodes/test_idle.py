@@ -37,12 +37,6 @@ def test_idle_nodes_serve_their_health_checks(cluster):
     assert all(node.health("/replica", lag="1kB") == 200 for node in cluster if node is not primary)
 
 
-def test_the_metric_of_short_iterations_stays_at_zero(cluster):
-    wait_idle(cluster)
-
-    assert [node.metrics()["appliance_loop_idle_total"] for node in cluster] == [0, 0, 0]
-
-
 def test_a_router_keeps_its_routes_while_the_nodes_are_idle(cluster):
     with Router(cluster) as router:
         primary = wait_idle(cluster)

@@ -140,7 +140,7 @@ def test_the_password_rotation_of_the_manual_causes_no_error(tmp_path):
             yaml.safe_dump({"roles": {"app_a": declared, "app_b": {**declared}}})
         )
         do(primary, "config", "apply", str(file))
-        token = primary.command("router", "invite", "--role", "app_a", "--role", "app_b").stdout.strip()
+        token = primary.command("router", "invite", "--user", "app_a", "--user", "app_b").stdout.strip()
         with Router(cluster, token=token, pgbouncer=current_pgbouncer()) as router:
 
             def deploy(user):

@@ -276,7 +276,7 @@ def test_bad_input_gets_a_clear_error(cluster):
         (["terminate", "--user", "app", "--began", "1", "--yes"], 2, "needs a PID"),
         (["terminate", "--query-id", "-7", "--yes"], 4, "no client session with query ID -7"),
         (["terminate", "--user", "postgres", "--yes"], 4, "no client session of role postgres"),
-        (["terminate", "--role", "appliance_replication", "--yes"], 4, "no client session"),
+        (["terminate", "--user", "appliance_replication", "--yes"], 4, "no client session"),
         (["terminate", "1"], 4, "needs confirmation"),
         (["--member", "n9"], 1, "is not a member"),
         (["--member", "n2", "terminate", "1", "--yes"], 2, "put --member after"),

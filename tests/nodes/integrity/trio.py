@@ -50,7 +50,7 @@ def run_inline(_kind, _module, spec, directory):
     progress.done()
     seen = read_told(directory / "progress")
     seen = SimpleNamespace(running=False, error="", note=seen.note, done_bytes=seen.done_bytes, total_bytes=0)
-    return SimpleNamespace(look=lambda: seen, kill=lambda: None)
+    return SimpleNamespace(poll=lambda: seen, kill=lambda: None)
 
 
 class Trio:

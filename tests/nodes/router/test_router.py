@@ -95,7 +95,7 @@ def test_it_gets_only_its_roles_and_follows_their_passwords(own):
             return False
         return True
 
-    with Router(own, token=invite(primary, "--role", 'a "b')) as router:
+    with Router(own, token=invite(primary, "--user", 'a "b')) as router:
         own.wait_until(lambda: logs_in('a "b', "one"), 20, "the role logs in")
         primary.order("""ALTER ROLE "a ""b" PASSWORD 'two'""")
         own.wait_until(lambda: logs_in('a "b', "two"), 20, "the new password works")
@@ -104,7 +104,7 @@ def test_it_gets_only_its_roles_and_follows_their_passwords(own):
         primary.order('ALTER ROLE "a ""b" SUPERUSER')
         own.wait_until(lambda: not logs_in('a "b', "two"), 20, "a superuser is refused")
     for role in ("postgres", "missing"):
-        done = primary.command("router", "invite", "--role", role)
+        done = primary.command("router", "invite", "--user", role)
         assert (done.returncode, "cannot use a router" in done.stderr) == (4, True)
 
 

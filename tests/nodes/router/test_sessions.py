@@ -244,7 +244,7 @@ def test_the_drain_timeout_of_the_cluster_holds_for_routers(own, router):
 
 def test_a_token_names_its_creator_and_stops_its_router_when_it_expires(own):
     primary = own.wait_whole()
-    assert primary.command("router", "invite", "--role", "app", "--valid-for", "0s").returncode == 2
+    assert primary.command("router", "invite", "--user", "app", "--valid-for", "0s").returncode == 2
     with Router(own, token=invite(primary, "brief", "--valid-for", "15s")) as brief:
         (listed,) = (each for each in primary.get("routers")["tokens"] if each["name"] == "brief")
         assert listed["requester"]

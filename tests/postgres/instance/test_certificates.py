@@ -253,7 +253,7 @@ def observed(primary):
     status = GuardStatus(
         1, 1, True, Postmaster(primary.process.pid, 0.0, primary.data_dir), False, None, None, None, None
     )
-    return SimpleNamespace(local=local, look=lambda: observer.poll(STATE, Policy(), status, Notes(), None, None, {}))
+    return SimpleNamespace(local=local, poll=lambda: observer.poll(STATE, Policy(), status, Notes(), None, None, {}))
 
 
 def loaded(primary, node):

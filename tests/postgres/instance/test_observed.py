@@ -76,7 +76,7 @@ def observed(primary, probe=None):
         assert primary.monitor.checkpoint(20)
         pending_actions.checkpoint_began(Checkpoint(operation), boottime_s())
 
-    return SimpleNamespace(look=look, checkpoint=checkpoint, pending_actions=pending_actions)
+    return SimpleNamespace(poll=look, checkpoint=checkpoint, pending_actions=pending_actions)
 
 
 class Probe:

@@ -1,5 +1,6 @@
 """Builds published values of a three-node cluster, and a small node behind the gateway's interface."""
 
+import json
 import threading
 import time
 from concurrent.futures import Future
@@ -9,9 +10,11 @@ from http.client import HTTPConnection
 
 from appliance.cluster.config import Policy
 from appliance.cluster.config_input import problems
+from appliance.cluster.json_values import to_json
 from appliance.cluster.records import Change, Config, HistoryEntry, Operation, OperationKind, Phase, PhaseMark
 from appliance.cluster.values import NodeRole, Position
 from appliance.features.reload.rules import ReloadRequest
+from appliance.features.router.messages import AskRouters, Directory, Site
 from appliance.ha.leader.operator_request import OperatorAnswer
 from appliance.ha.model.disk.directory_kind import DirectoryKind
 from appliance.ha.model.observation import DirectorySeen, Durability, LeaseSeen, Notes, Observation, PostmasterSeen
@@ -257,6 +260,9 @@ class Node:
 
     def fetch(self, member, question, limit_s):
         answered = Future()
+        if isinstance(question, AskRouters):
+            answered.set_result(json.dumps([[], to_json(Directory({"shop": Site("", {})}, verifiers={}))]).encode())
+            return answered
         answered.set_result(b'{"host": {"memory_mb": 4096, "cores": 2, "wal_disk_mb": 9000, "wal_room_mb": 8000}}')
         return answered
 
@@ -283,6 +289,8 @@ class Node:
         if isinstance(wish, Configure):
             before, document = state.config, wish.document(state.config.document)
             state = replace(state, config=Config(before.version + 1, document), configs=(*state.configs, before))
+        if getattr(wish, "kind", "") == "link_invite":
+            state = replace(state, links={**state.links, wish.link.id: wish.link})
         self.value = replace(self.value, state=state, raft=replace(raft, index=raft.index + 1))
 
     def _start(self, request):

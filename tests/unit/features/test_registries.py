@@ -59,7 +59,8 @@ def test_feature_rules_come_after_fencing_and_promotion():
     first = min(
         at
         for at, rule in enumerate(RULES)
-        if "ha.slots" in rule.__module__ or rule.__name__ in {"reload", "discard_lost"}
+        if ("ha.slots" in rule.__module__ or rule.__name__ in {"reload", "discard_lost"})
+        and rule.__name__ != "place_slots"  # it writes files that PostgreSQL reads when it starts
     )
     core = {fencing.__name__, promotion.__name__, startup.__name__}
     assert [rule.__name__ for rule in RULES[first:] if rule.__module__ in core] == []

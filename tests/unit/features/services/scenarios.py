@@ -199,7 +199,7 @@ class Backup(Scenario):
         self.members_report(archived=Archived(2, LSN))
         self.child = SimpleNamespace(running=False, ok=True, seconds=1.0, phase="", done_bytes=0, total_bytes=0)
         job = SimpleNamespace(
-            look=lambda: self.act("poll", self.child), make_adoptable=lambda *_: None, kill=lambda: self.act("kill")
+            poll=lambda: self.act("poll", self.child), make_adoptable=lambda *_: None, kill=lambda: self.act("kill")
         )
         self.script(tasks, "prepare")
         self.script(Context, "start", job)

@@ -8,8 +8,7 @@ from appliance.features.sessions import clients, counts
 from appliance.features.sessions.text import client_lines
 from appliance.frozen import replace
 from appliance.ha.model.pooling.pooled_clients import ClientCount, FullPool, PooledClients
-from appliance.ha.model.reports import alike
-from appliance.node.agent.reporter import _news
+from appliance.ha.model.reports import alike, differs_urgently
 from appliance.status.current import CurrentStatus
 from tests.unit.api.building import published
 
@@ -43,7 +42,7 @@ def test_growing_counters_stay_few_keep_their_sum_and_never_fall():
 def test_a_changing_count_is_no_news():
     quiet = published().report
     busy = replace(quiet, pooled_clients=LISTENERS, full_pools=(FullPool("app", "shop", 20),))
-    assert (alike(quiet, busy), _news(quiet, busy)) == (True, False)
+    assert (alike(quiet, busy), differs_urgently(quiet, busy)) == (True, False)
 
 
 def test_status_adds_up_the_members_and_a_metric_has_only_its_own():

@@ -27,7 +27,7 @@ def test_r16_promises_extend_only_the_lease_that_is_held_and_not_fenced(tmp_path
     notes, guard, said = NotesFile(tmp_path / "notes.json"), Guard(ADOPTED), Said()
     notes.write(Notes(4, 4, fenced_epoch=fenced))
     promised = Vouched(epoch, 1002.0, frozenset({"pg2"}))
-    keeper = LeaseKeeper(guard, notes, SimpleNamespace(), SimpleNamespace(hear=lambda: promised), said)
+    keeper = LeaseKeeper(guard, notes, SimpleNamespace(), SimpleNamespace(take_confirmation=lambda: promised), said)
     keeper.adopt()
     before = keeper.lease
 

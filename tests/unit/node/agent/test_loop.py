@@ -65,7 +65,7 @@ class Node:
             guard=self.guard,
             local=local,
             notes=self.notes,
-            observer=SimpleNamespace(look=self.poll, answer=None),
+            observer=SimpleNamespace(poll=self.poll, answer=None),
             pending_actions=PendingActions(),
             events=self.said,
             wakeups=Wakeups(),
