@@ -293,6 +293,7 @@ def _passed(answer: Answer, operation: str) -> Answer:
 
 def expect_features(view: Document, *features: str) -> Document:
     """Return the view. Raise CommandError if the node could not fill in one of the features, which looks unused."""
+    expect_known_release(view)
     if message := view_failure(view, *features):
         raise CommandError(Code.FAILED, f"feature.failed: {message}; try another node")
     return view

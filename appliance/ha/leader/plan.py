@@ -98,8 +98,9 @@ def reach_oldest_format(situation: Situation) -> Plan | None:
     if (agreed := raise_format(situation)) is not None:
         return agreed
     # A connected peer without a report may run an older release, and its vote would commit the step that stops it.
-    has_silent_peer = not situation.leader.connected <= supported.keys()
-    if has_silent_peer or situation.leader.leading_s <= situation.policy.all_heard_after_s:
+    if silent := sorted(situation.leader.connected - supported.keys()):
+        return Plan(f"waiting for a report from {', '.join(silent)}")
+    if situation.leader.leading_s <= situation.policy.all_heard_after_s:
         return Plan("waiting for the members' first reports")
     return Plan(f"all running members support state format {OLDEST_FORMAT}", (RaiseFormat(OLDEST_FORMAT),))
 

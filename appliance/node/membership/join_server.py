@@ -11,7 +11,7 @@ import threading
 from datetime import UTC, datetime, timedelta
 from typing import TypeVar
 
-from appliance.cluster import join_tokens
+from appliance.cluster import join_tokens, oldest_format
 from appliance.cluster.access.commands import BindKey
 from appliance.cluster.access.keys import revocation
 from appliance.cluster.access.values import MemberKey
@@ -78,6 +78,8 @@ class JoinServer:
 
     def invite(self, request: InviteRequest, limit_s: float) -> OperatorAnswer:
         """Create a join token for one node. Its secret is returned once and never stored."""
+        if not oldest_format.is_reached(self._replica.view().state):  # the sender retries, as without a Raft leader
+            return OperatorAnswer("no_quorum", request.id, "quorum.none", oldest_format.WAITING)
         secret, identity, now_s = secrets.token_urlsafe(24), secrets.token_hex(4), wall_s()
         expires_s = now_s + request.valid_for_s
         token = JoinToken(identity, digest(secret), request.member, request.role, expires_s)
