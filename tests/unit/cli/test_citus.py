@@ -35,6 +35,7 @@ def view_of(number, domain="test"):
     return {
         "name": NAMES[number],
         "quorum": True,
+        "cluster_health": "healthy",
         "system_identifier": "1",
         "members": [{**asdict(members[number]), "url": members[number].api_url}],
         "citus": {**section, "ca": {name: f"CA of {name}.{domain}" for name in NAMES}},

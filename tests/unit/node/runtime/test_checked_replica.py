@@ -18,6 +18,8 @@ from tests.harness.places import free_ports
 from tests.unit.cluster.building import state
 
 NAMES = ("pg1", "pg2", "pg3")
+PATIENT = {"election_min_s": 1.5, "election_max_s": 2.5}
+"""The replicas share a process, so one pause of it must not cost the Raft leader its role."""
 NOTE = encode_command(NoteTold(0))
 
 
@@ -52,7 +54,7 @@ class Group:
     def start(self, old=()):
         members = {name: f"127.0.0.1:{port}" for name, port in zip(NAMES, free_ports(3), strict=True)}
         for name in NAMES:
-            config = ReplicaConfig("c", name, self.directory / name, members[name], members)
+            config = ReplicaConfig("c", name, self.directory / name, members[name], members, **PATIENT)
             kind = Replica if name in old else CheckedReplica
             self.replicas[name] = kind(config, Serving(), on_event=id, on_request=lambda _, payload: decode(payload))
             self.replicas[name].start()
