@@ -74,7 +74,7 @@ def literals() -> Iterator[str]:
     codes = {match[1] for text in texts if (match := re.match(rf"({_CODE})(: |$)", text))}
     files = {code for code in codes if re.search(r"\.(py|yml|json|toml|crt|key|conf|log|pid|sock|signal)$", code)}
     yield from (f"code {code}" for code in (codes & documented) - files)
-    metrics = (file for file in (ROOT / "appliance").rglob("*metrics.py"))
+    metrics = (*(ROOT / "appliance").rglob("*metrics.py"), *(ROOT / "appliance/features").rglob("status.py"))
     source = "\n".join(file.read_text() for file in metrics)
     yield from (f"metric {name}" for name in re.findall(r'"((?:appliance|patroni)_[a-z0-9_]*[a-z0-9])"', source))
     variables = (text for text in texts if re.fullmatch("APPLIANCE_[A-Z_]+", text))
