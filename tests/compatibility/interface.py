@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.compatibility.old_cluster import OldCluster
+from tests.compatibility.test_stable_names import REMOVED
 from tests.harness.node import Node
 
 HEALTH_ROUTES = (
@@ -55,7 +56,7 @@ def still_missing(before: Interface, old: OldCluster, limit_s: float = 60) -> In
 def missing(before: Interface, after: Interface) -> Interface:
     """Ignore places that are gone as a whole: a list of findings may be empty now, and an optional object null."""
     places = {place for place, _ in after}
-    return {(place, name) for place, name in before - after if place in places}
+    return {(place, name) for place, name in before - after if place in places and f"metric {name}" not in REMOVED}
 
 
 def _http(old: OldCluster, node: Node, role: str) -> Iterator[tuple[str, str]]:
@@ -68,8 +69,7 @@ def _http(old: OldCluster, node: Node, role: str) -> Iterator[tuple[str, str]]:
             sample for family in text_string_to_metric_families(http.get("/metrics").text) for sample in family.samples
         )
         for sample in (sample for sample in samples if sample.name not in MEASURED_LATER):
-            # 0.1.0 declares this gauge as a counter, to whose name the parser adds a suffix.
-            name = sample.name.replace("patroni_postgres_timeline_total", "patroni_postgres_timeline")
+            name = sample.name
             yield f"{role} metrics", name
             yield from ((f"{role} labels of {name}", label) for label in sample.labels)
 
