@@ -2,6 +2,7 @@
 
 import os
 import time
+from concurrent.futures import wait
 from dataclasses import replace
 
 import pytest
@@ -67,12 +68,12 @@ def test_a_fence_survives_a_late_write_that_lacks_it(disk, notes, path):
 def test_r6_a_late_pledge_that_was_never_shown_is_not_shown_while_it_is_overwritten(disk, notes, path):
     with disk.frozen(), pytest.raises(OSError, match="not written within"):
         notes.write(PLEDGED)
-    assert notes._late.done.wait(10)
+    assert wait([notes._late.future], 10).done
     with disk.frozen():
         with pytest.raises(OSError, match="not written within"):
             notes.write(OLD)
         assert notes.value == OLD
-    assert notes._late.done.wait(10)
+    assert wait([notes._late.future], 10).done
     assert notes.value == NotesFile(path).value == OLD
 
 
