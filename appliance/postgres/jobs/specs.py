@@ -5,7 +5,7 @@ Jobs do not write settings. The node does that before every start, regardless of
 
 import json
 from collections.abc import Callable, Mapping
-from dataclasses import asdict, fields
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, get_args
 
@@ -140,8 +140,7 @@ def encode(spec: Spec) -> str:
 def decode(text: str) -> Spec:
     document = json.loads(text)
     kind = _KINDS[document["kind"]]
-    # A job that another release has started can have other fields.
-    known = {each.name for each in fields(kind)}
-    given = {name: value for name, value in document["spec"].items() if name in known}
+    # A node process of 0.6.0 still sends these two. Any other unknown field may be a safeguard, and fails the job.
+    given = {name: value for name, value in document["spec"].items() if name not in {"asks_again", "may_start_server"}}
     values = {name: _READERS[name](value) if name in _READERS else value for name, value in given.items()}
     return kind(**values)
