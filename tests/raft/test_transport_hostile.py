@@ -378,7 +378,14 @@ def test_an_endless_stream_of_strangers_disturbs_no_member_and_leaves_nothing(n1
     def only_members():
         return all(len(party.transport._port._visitors.all) == 2 for party in (n1, n2))
 
-    wait(only_members)
+    def established(party, other):
+        """A connection opens its last descriptor after the handshake."""
+        accepted = list(party.transport._port._visitors.all)
+        return all(each._epoll for each in accepted) and all(
+            link.connected for link in party.transport._peers[other.name].both()
+        )
+
+    wait(lambda: only_members() and established(n1, n2) and established(n2, n1))
     before = open_files()
     for number in range(300):
         with contextlib.suppress(OSError), plain(members) as visitor:
