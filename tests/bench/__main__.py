@@ -267,7 +267,8 @@ def limits() -> int:
 
 def _chosen(options: argparse.Namespace) -> Iterator[Result]:
     if options.against:
-        return patroni.against_patroni(options.only or patroni.NAMES, options.runs, brief=options.brief)
+        names = options.only or patroni.NAMES
+        return patroni.against_patroni(names, options.runs, brief=options.brief, starve=options.starved)
     if options.compare:
         return compare(options.compare, options.only, options.runs)
     return map(bounded, measure(options)) if options.mode == "quorum" else measure(options)
@@ -289,7 +290,12 @@ def main() -> int:
     )
     parser.add_argument("--against", choices=["patroni"], help=f"alternate with Patroni: {', '.join(patroni.NAMES)}")
     parser.add_argument("--brief", action="store_true", help="with --against: no reconnect storm and no plain tools")
+    parser.add_argument(
+        "--starved", action="store_true", help="with --against: as --brief, and a quarter of a core for each host"
+    )
     options = parser.parse_args()
+    if options.starved and (not options.against or options.only == ["cost"] or os.geteuid() != 0):
+        parser.error("--starved needs root and --against patroni, and does not measure `cost`")
     if options.against and not set(options.only) <= set(patroni.NAMES):
         parser.error(f"--against patroni measures only {', '.join(patroni.NAMES)}")
     if options.against and (options.compare or options.mode != "quorum" or options.clear):

@@ -5,7 +5,6 @@ Both have three members on disk, quorum commit, data checksums, and TLS with SCR
 
 import subprocess
 import sys
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -14,7 +13,7 @@ import yaml
 
 from appliance.cluster.dsn import CLIENT_PATIENCE
 from appliance.postgres.client.conninfo import keywords
-from tests.harness.backups import run
+from tests.bench.against.starved import enter
 from tests.harness.cluster import Cluster
 from tests.harness.node import APPLICATION
 from tests.harness.old_clusters import HBA, PatroniCluster
@@ -31,16 +30,16 @@ class Appliance(Cluster):
 
     def __init__(self, parameters=None, **settings):
         super().__init__(on_disk=True, settings={"postgresql": {"parameters": parameters or {}}, **settings})
+        self.cgroups = {}
 
     def form(self):
-        self.start()
-        while not self._bootstrapped():
-            time.sleep(0.05)
+        for node in self:
+            self.boot(node)
+        self.wait_until(self._bootstrapped, LIMIT_S, "the bootstrap is accepted", 0.05)
         wait_synchronous(self)
 
     def _bootstrapped(self):
-        with suppress(OSError):
-            return len(self["n1"].view()["members"]) == len(self.nodes) and self["n1"].post("bootstrap").status < 300
+        return len(self["n1"].view()["members"]) == len(self.nodes) and self["n1"].post("bootstrap").status < 300
 
     def settle(self):
         """Return the primary, once a failure of it would be an ordinary one."""
@@ -49,10 +48,11 @@ class Appliance(Cluster):
         return primary
 
     def switch(self, old, target):
-        run(old, "switchover", "--to", target.name, "--yes", "--timeout", "4min")
+        _finish(self, old, old.begin("switchover", "--to", target.name, "--yes", "--timeout", "4min"))
 
     def boot(self, node):
         node.start()
+        enter(self, node, node.pid)
 
 
 class Patroni(PatroniCluster):
@@ -66,7 +66,7 @@ class Patroni(PatroniCluster):
         self._etcd = {name: (f"127.0.0.1:{next(ports)}", f"127.0.0.1:{next(ports)}") for name in self.nodes}
         postgresql = {"use_pg_rewind": True, "parameters": parameters or {}, "pg_hba": list(HBA)}
         self.dynamic = {**timings, "synchronous_mode": "quorum", "postgresql": postgresql}
-        self.patroni, self.variables = {}, {}
+        self.patroni, self.variables, self.cgroups = {}, {}, {}
         for node in self:
             settings, tls = self._settings(node, ""), node.config["tls"]
             settings["etcd3"] = {"hosts": [client for client, _ in self._etcd.values()]}
@@ -88,7 +88,8 @@ class Patroni(PatroniCluster):
     def switch(self, old, target):
         command = [Path(sys.executable).with_name("patronictl"), "-c", self.file(old), "switchover", "--force"]
         command += ["--leader", old.name, "--candidate", target.name]
-        subprocess.run(command, check=True, capture_output=True, timeout=LIMIT_S, start_new_session=True)
+        output = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+        _finish(self, old, subprocess.Popen(command, start_new_session=True, **output))
 
     def boot(self, node):
         client, peer = (f"http://{address}" for address in self._etcd[node.name])
@@ -96,11 +97,22 @@ class Patroni(PatroniCluster):
         etcd = ["etcd", "--name", node.name, "--data-dir", str(node.directory / "etcd"), "--initial-cluster", peers]
         etcd += ["--listen-client-urls", client, "--advertise-client-urls", client]
         etcd += ["--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer]
-        self.spawn(etcd, node.directory, "etcd.log")
-        self.start_patroni(node)
+        enter(self, node, self.spawn(etcd, node.directory, "etcd.log").pid)
+        enter(self, node, self.start_patroni(node).pid)
 
     def dsn(self, nodes):
         return f"{super().dsn(nodes)} {keywords(CLIENT_PATIENCE)}"
+
+
+def _finish(system, node, command):
+    """Wait for a command that runs on the node's host."""
+    with command:
+        try:
+            enter(system, node, command.pid)
+            output = command.communicate(timeout=2 * LIMIT_S)
+        finally:
+            command.kill()
+    assert command.returncode == 0, output
 
 
 def with_application(system, primary):
