@@ -4,7 +4,7 @@ It runs in the main thread, which is the only user of the parts below. Other thr
 
 A primary's report requests the renewal of its lease. The Raft leader's response arrives later, and is applied:
 * by the next iteration, before it observes;
-* by `wait`, without an iteration, if nothing is in progress and the response brings no other news;
+* by `wait`, without an iteration, if the response brings no other news;
 * by an iteration that waits for SQL or a disk. It also sends the last report again, for at most one ttl.
 """
 
@@ -93,7 +93,7 @@ class ControlLoop:
             coordinating = self.coordinator.step(view, policy)  # returns a description, for the status
             report = self._report(view, observation, policy, decision)
             self._publish(began_s, view, observation, policy, decision, report, coordinating)
-        return self._pause_s(view.state, observation, policy, decision)
+        return self._pause_s(began_s, view.state, observation, policy, decision)
 
     def wait(self, limit_s: float) -> None:
         """Wait at most `limit_s` for an event that needs an iteration."""
@@ -101,9 +101,7 @@ class ControlLoop:
         descriptors = (self.guard.fileno(), self.local.jobs.fileno())  # readable when PostgreSQL or a job exits
         while True:
             only_a_response = self.wakeups.wait_for_response(until_s - boottime_s(), descriptors)
-            if not only_a_response or self.pace.is_busy:
-                break
-            if not self.renewer.renew_quietly():  # the response brings more than a renewal
+            if not (only_a_response and self.renewer.renew_quietly()):
                 break
             until_s = min(until_s, self.reporter.due_s())  # the next report needs an iteration
         self.wakeups.clear()
@@ -191,17 +189,19 @@ class ControlLoop:
         )
         self.publish(self.snapshots.build(began_s, done))
 
-    def _pause_s(self, state: ClusterState, observation: Observation, policy: Policy, decision: Decision) -> float:
+    def _pause_s(
+        self, began_s: float, state: ClusterState, observation: Observation, policy: Policy, decision: Decision
+    ) -> float:
         """Return the time until the next poll, the next report or, on the Raft leader, the primary's timeout."""
         poll_s = self.pace.poll_s(
             state,
             observation,
             policy,
             decision,
+            began_s=began_s,
             now_s=boottime_s(),
             guard_responds=self.keeper.guard_status is not None,
-            has_pledged=self.notes.value.pledge
-            > observation.notes.pledge,  # an action has stored it since the observation
+            has_pledged=self.notes.value.pledge > observation.notes.pledge,  # an action has just stored it
         )
         report_s = max(0.0, self.reporter.due_s() - boottime_s())
         return min(poll_s, report_s, self.coordinator.silence_left_s)

@@ -5,6 +5,7 @@ from appliance.cluster.standby.values import StandbyStage
 from appliance.cluster.state import ClusterState
 from appliance.ha.agent.decide import IDLE_RULE_NAMES
 from appliance.ha.agent.sites import heard_card, is_up
+from appliance.ha.agent.startup import start_last
 from appliance.ha.agent.upgrade import change_generation
 from appliance.ha.model.actions import Decision
 from appliance.ha.model.observation import Observation
@@ -24,13 +25,16 @@ SOON_S = 0.1
 A reload, vote or promotion takes effect within a few such polls. A switchover is a dozen of these steps, during which
 clients cannot write.
 """
+REST_FACTOR = 2
+"""After an iteration without an action, the loop rests for this many times its duration.
+
+On a host that lacks CPU time, the polls would otherwise take it from the PostgreSQL that they wait for.
+"""
 
 
 class Pace:
     def __init__(self) -> None:
         self._acted_s = -SOON_S
-        self.is_busy = True
-        """whether the last iteration found something in progress"""
 
     def note_action(self, now_s: float) -> None:
         self._acted_s = now_s
@@ -42,18 +46,21 @@ class Pace:
         policy: Policy,
         decision: Decision,
         *,
+        began_s: float,
         now_s: float,
         guard_responds: bool,
         has_pledged: bool,
     ) -> float:
-        """Return the seconds until the next poll, and set `is_busy`. `has_pledged` refers to this iteration."""
-        # Poll an unresponsive guard frequently: only repeated requests show that it is frozen.
-        self.is_busy = not guard_responds or _in_progress(state, observation, decision)
+        """Return the seconds until the next poll. `began_s` and `has_pledged` refer to this iteration."""
         if state.election is not None and (has_pledged or _has_just_detached(observation)):
             return 0.0  # the next step toward a vote waits for nothing but another observation (R6)
-        if self.is_busy:
-            return _busy_poll_s(observation, now_s - self._acted_s)
-        return min(policy.loop_wait_s, policy.renew_interval_s)
+        poll_s = _busy_poll_s(observation, decision, now_s - self._acted_s)
+        if not guard_responds:
+            return poll_s  # only repeated requests show that it is frozen
+        if not _in_progress(state, observation, decision):
+            return min(policy.loop_wait_s, policy.renew_interval_s)
+        polled_s = now_s - began_s if self._acted_s < began_s else 0.0
+        return max(poll_s, min(REST_FACTOR * polled_s, JOB_LOOK_S))
 
 
 def _has_just_detached(observation: Observation) -> bool:
@@ -61,10 +68,12 @@ def _has_just_detached(observation: Observation) -> bool:
     return instance is not None and instance.moving and not (instance.upstream or instance.receiver_running)
 
 
-def _busy_poll_s(observation: Observation, since_action_s: float) -> float:
+def _busy_poll_s(observation: Observation, decision: Decision, since_action_s: float) -> float:
     """Poll fast only for a step that clients wait for. Otherwise the polls would take CPU time from such a step."""
     if observation.promoting_s is not None:
         return PROMOTION_LOOK_S
+    if decision.rule == start_last.__name__:
+        return JOB_LOOK_S
     if observation.job is not None and observation.job.running and observation.postmaster is None:
         return JOB_LOOK_S
     if (

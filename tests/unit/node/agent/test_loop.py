@@ -20,7 +20,7 @@ from appliance.node.agent import loop as loop_module
 from appliance.node.agent import renewer as renewer_module
 from appliance.node.agent import reporter as reporter_module
 from appliance.node.agent.failsafe import Vouched
-from appliance.node.agent.pace import BUSY_LOOK_S, SOON_LOOK_S, SOON_S
+from appliance.node.agent.pace import BUSY_LOOK_S, JOB_LOOK_S, SOON_LOOK_S, SOON_S
 from appliance.node.agent.wakeups import Wakeups
 from appliance.node.instance.pending_actions import PendingActions
 from appliance.node.runtime.local_state import NotesFile
@@ -337,12 +337,46 @@ def test_an_answer_without_the_renewal_is_worth_a_look(node):
     assert left_for_a_look(node)
 
 
-def test_an_answer_is_worth_a_look_while_postgresql_starts(node):
+def test_while_postgresql_starts_the_polls_are_frequent_and_a_plain_renewal_adds_none(node):
     node.seen = replace(node.seen, instance=None)
     node.renewed_once()
+    assert node.loop.step() <= BUSY_LOOK_S
     node.confirm()
 
-    assert left_for_a_look(node)
+    assert not left_for_a_look(node)
+
+
+def slow_polls(node, seconds):
+    def poll(*arguments, **named):
+        node.clock.now_s += seconds
+        return node.poll(*arguments, **named)
+
+    node.loop.observer.poll = poll
+
+
+@pytest.mark.parametrize(("took_s", "rest_s"), [(0.005, BUSY_LOOK_S), (0.08, 0.16), (0.4, JOB_LOOK_S)])
+def test_slow_polls_leave_cpu_time_to_the_postgresql_that_they_wait_for(node, took_s, rest_s):
+    node.seen = replace(node.seen, instance=None)
+    node.loop.step()
+    slow_polls(node, took_s)
+
+    assert node.loop.step() == pytest.approx(rest_s)
+
+
+def test_a_slow_action_does_not_delay_the_poll_for_its_effect(node):
+    node.loop.step()
+    node.consensus.state = state(appointment=replace(state().appointment, node="pg2"))
+    slow_polls(node, 0.2)
+
+    assert node.loop.step() == SOON_LOOK_S
+
+
+def test_a_guard_that_does_not_answer_is_asked_again_at_once_after_a_slow_iteration(node):
+    node.loop.step()
+    node.guard.silent = True
+    slow_polls(node, 0.4)
+
+    assert node.loop.step() <= BUSY_LOOK_S
 
 
 def test_what_else_has_happened_is_worth_a_look_beside_a_renewal(node):
