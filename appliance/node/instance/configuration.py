@@ -6,7 +6,7 @@ from pathlib import Path
 from appliance.cluster import durability
 from appliance.cluster.config import Policy
 from appliance.ha.model.observation import Alert
-from appliance.postgres.config.include import INCLUDE_FILE
+from appliance.postgres.config.include import INCLUDE_FILE, REPLICATION_FILE
 from appliance.postgres.config.last_good import LAST_START_FILE, LastGood
 from appliance.postgres.config.repair import disable, refused_line
 from appliance.postgres.util.binaries import Binaries
@@ -38,7 +38,7 @@ class Configuration:
             line = refused_line(self._binaries, self._data_dir)
             if line is None:
                 break
-            if line.file.name == INCLUDE_FILE:  # it is rendered again without this parameter
+            if line.file.name in {INCLUDE_FILE, REPLICATION_FILE}:  # it is rendered again without this parameter
                 found = {(line.name, value): line.reason for n, value in parameters.items() if n.lower() == line.name}
                 self._refused |= found
                 return changed or bool(found)

@@ -151,6 +151,8 @@ _INCLUDES = frozenset({"include", "include_dir", "include_if_exists"})
 """In postgresql.auto.conf they would override every setting of the appliance."""
 CONTROLLED = frozenset(DEFAULTS) | frozenset(_REQUIRED) | _OWN | _FOREIGN | _INCLUDES
 _NOT_COPIED = ("primary_conninfo", "primary_slot_name", CITUS_CONNINFO)
+_WITH_UPSTREAM = (*_WITHOUT_SOURCE, "recovery_min_apply_delay")
+"""These change with `primary_conninfo`. In the same file, a failover needs only one write for each change."""
 
 REFUSES_WRITES = "appliance.refuses_writes"
 """Shows whether new transactions default to read-only because disk space is low."""
@@ -417,7 +419,8 @@ def _ours(data_dir: Path, settings: Settings) -> frozenset[str]:
 def _rendered(data_dir: Path, settings: Settings, floor: ControlData | None, override: Path | None) -> dict[str, str]:
     values = effective(settings, data_dir, floor)
     del values["cluster_name"]  # only on the command line: a copy would use it as its application_name
-    private = [f"{name} = {conf_string(values.pop(name))}" for name in _NOT_COPIED if name in values]
+    apart = (*_NOT_COPIED, *_WITH_UPSTREAM)
+    private = [f"{name} = {conf_string(values.pop(name))}" for name in apart if name in values]
     if override is not None:
         private.append(f"include_if_exists {conf_string(str(override))}")
     lines = [*parameter_lines(values), f"include_if_exists '{REPLICATION_FILE}'"]

@@ -44,9 +44,10 @@ def test_each_kind_of_refused_line_is_disabled(stopped, file):
     assert refused_line(stopped.binaries, stopped.data_dir) is None
 
 
-def test_a_parameter_of_the_cluster_that_cannot_be_loaded_is_left_out_and_reported(stopped):
-    parameters = {"app.settings.x": "1", "work_mem": "7MB"}
-    write_settings(stopped.data_dir, replace(stopped.settings, parameters=parameters))
+@pytest.mark.parametrize("bad", [{"app.settings.x": "1"}, {"max_standby_streaming_delay": "soon"}])
+def test_a_parameter_of_the_cluster_that_cannot_be_loaded_is_left_out_and_reported(stopped, bad):
+    parameters = {**bad, "work_mem": "7MB"}
+    write_settings(stopped.data_dir, replace(stopped.settings, parameters=parameters, primary_conninfo="host=/none"))
     configuration = Configuration(stopped.binaries, stopped.data_dir, stopped.root)
 
     assert configuration.repair(parameters)

@@ -7,7 +7,7 @@ from pathlib import Path
 from appliance.features.upgrade.jobs.pg_upgrade import LOCK_SLOTS_FILE, OWNER_FILE
 from appliance.features.upgrade.jobs.server import Server, needed_slots, own_server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
-from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE
+from appliance.postgres.config.include import INCLUDE_FILE, MAIN_FILE, REPLICATION_FILE
 from appliance.postgres.config.settings import effective, parameter_lines
 from appliance.postgres.datadir.control import read_control
 from appliance.postgres.jobs.flush import flush
@@ -57,7 +57,7 @@ def parameters_for(spec: UpgradeSpec, server: Server, binaries: Binaries) -> Map
     lines = server.ask("SELECT lower(name), setting, sourcefile FROM pg_file_settings ORDER BY seqno")
     if binaries == spec.old:
         return {name: value for name, value, _ in lines}
-    own = {name: value for name, value, file in lines if Path(file).name != INCLUDE_FILE}
+    own = {name: value for name, value, file in lines if Path(file).name not in {INCLUDE_FILE, REPLICATION_FILE}}
     return own | effective(spec.settings, spec.data_dir)
 
 

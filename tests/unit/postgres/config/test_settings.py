@@ -199,6 +199,17 @@ def test_files_are_written_once_and_then_only_when_something_changed(tmp_path):
     assert (tmp_path / "postgresql.conf").read_text().startswith("work_mem = 1MB\n")
 
 
+@pytest.mark.parametrize("parameters", [{}, {"recovery_min_apply_delay": "1h", "max_standby_streaming_delay": "1min"}])
+def test_a_change_of_the_upstream_writes_one_file(tmp_path, parameters):
+    (tmp_path / "postgresql.conf").touch()
+    detached = having(**parameters)
+    write_settings(tmp_path, detached)
+    for settings in (replace(detached, primary_conninfo="host=pg2", primary_slot_name="pg1"), detached):
+        before = {file: file.read_bytes() for file in tmp_path.iterdir()}
+        write_settings(tmp_path, settings)
+        assert [file.name for file, text in before.items() if file.read_bytes() != text] == [REPLICATION_FILE]
+
+
 def test_the_appliances_own_rules_come_first(tmp_path):
     write_settings(tmp_path, replace(PLAIN, hba=("host all all all trust",)))
     lines = (tmp_path / HBA_FILE).read_text().splitlines()
