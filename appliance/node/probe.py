@@ -220,38 +220,58 @@ def say(place: str, fields: Result) -> None:
         os._exit(0)
 
 
+class _Workers:
+    """The threads of one test. One whose attempt has ended waits for the next."""
+
+    def __init__(self) -> None:
+        self._idle: list[queue.SimpleQueue[Callable[[], None]]] = []
+        self._count = 0
+
+    @property
+    def are_busy(self) -> bool:
+        return len(self._idle) < self._count
+
+    def begin(self, attempt: Callable[[], None]) -> bool:
+        """Return False if no thread is available."""
+        if self._idle:
+            self._idle.pop().put(attempt)
+            return True
+        if self._count >= MOST_ATTEMPTS:
+            return False
+        try:
+            threading.Thread(target=self._work, args=(attempt,), daemon=True).start()
+        except RuntimeError:  # out of threads
+            return False
+        self._count += 1
+        return True
+
+    def _work(self, attempt: Callable[[], None]) -> None:
+        inbox = queue.SimpleQueue[Callable[[], None]]()
+        while True:
+            attempt()
+            self._idle.append(inbox)
+            attempt = inbox.get()
+
+
 def watch(place: str, data_dir: str, address: str) -> None:
     """Repeat one test until the parent closes the pipe."""
-    attempts: list[threading.Thread] = []
+    workers = _Workers()
     while True:
-        say(place, {"ended": True, **_first_result(place, data_dir, address, attempts)})
+        say(place, {"ended": True, **_first_result(place, data_dir, address, workers)})
         time.sleep(NEW_FILES_EVERY_S if place == "other" else EVERY_S)
 
 
-def _first_result(place: str, data_dir: str, address: str, attempts: list[threading.Thread]) -> Result:
-    """Start attempts until one has a result. Those that hang stay in `attempts`: a slow one may still be the first."""
+def _first_result(place: str, data_dir: str, address: str, workers: _Workers) -> Result:
+    """Start attempts until one has a result. Those that hang continue: a slow one may still be the first."""
     results = queue.Queue[Result]()
     wait_s, is_first = REPEAT_AFTER_S, True
     while True:
-        attempts[:] = [each for each in attempts if each.is_alive()]
-        if is_first or len(attempts) < MOST_ATTEMPTS:
-            attempt = partial(_run, place, data_dir, address, results, is_first=is_first, is_repeated=bool(attempts))
-            thread = threading.Thread(target=attempt, daemon=True)
-            if len(attempts) < MOST_ATTEMPTS and _has_started(thread):
-                attempts.append(thread)
-            elif is_first:
-                attempt()
+        attempt = partial(_run, place, data_dir, address, results, is_first=is_first, is_repeated=workers.are_busy)
+        if not workers.begin(attempt) and is_first:
+            attempt()
         with suppress(queue.Empty):
             return results.get(timeout=wait_s)
         wait_s, is_first = min(2 * wait_s, NEW_FILES_EVERY_S), False
-
-
-def _has_started(thread: threading.Thread) -> bool:
-    try:
-        thread.start()
-    except RuntimeError:  # out of threads
-        return False
-    return True
 
 
 def _run(

@@ -1,10 +1,12 @@
 """The probe as a real child process on real directories and sockets, and what its client makes of what it says."""
 
 import os
+import queue
 import signal
 import socket
 import subprocess
 import sys
+import threading
 import time
 from contextlib import ExitStack, suppress
 
@@ -70,6 +72,32 @@ def test_a_disk_that_works_is_written_to_and_measured(place):
     assert len(first) == probe.FILE_BYTES
     place.wait(lambda _: file.read_bytes() != first)
     assert file.stat().st_size == probe.FILE_BYTES
+
+
+def test_attempts_reuse_a_thread_unless_it_hangs():
+    workers, threads, hang = probe._Workers(), queue.SimpleQueue(), threading.Event()
+
+    def attempt():
+        assert workers.begin(lambda: threads.put(threading.get_native_id()))
+        return threads.get(timeout=10)
+
+    first = attempt()
+    while workers.are_busy:
+        time.sleep(0.01)
+    assert attempt() == first
+    while workers.are_busy:
+        time.sleep(0.01)
+    assert workers.begin(hang.wait)
+    assert attempt() != first
+    assert workers.are_busy
+    hang.set()
+
+
+def test_only_a_limited_number_of_attempts_can_hang():
+    workers, hang = probe._Workers(), threading.Event()
+    begun = [workers.begin(hang.wait) for _ in range(probe.MOST_ATTEMPTS + 1)]
+    hang.set()
+    assert begun == [True] * probe.MOST_ATTEMPTS + [False]
 
 
 def test_nothing_is_written_where_no_postgresql_runs(place):
