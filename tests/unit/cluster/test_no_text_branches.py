@@ -19,7 +19,7 @@ EXCEPTIONS = {
     "cli/handlers/query.py": {"valid client certificate"},
     "features/activity/rules/error_kinds.py": {"current transaction is aborted", 'role ".*" does not exist', '_pkey"'},
     "features/backup/recovery/load.py": {"EVENT TRIGGER ", "; it is incomplete: "},  # the last is a stored marker
-    "features/integrity/task.py": {"heap table"},
+    "features/integrity/amcheck.py": {"heap table"},
     "features/tune/server.py": {"checkpoints are occurring too frequently", 'parameter "max_wal_size" changed'},
     "features/router/process/refusals.py": {'database ".*" does not exist'},
     "node/routing/control.py": {"not found", "not paused"},

@@ -38,7 +38,7 @@ def sources():
         (
             _PROGRAM.format("(pg_dump|pg_dumpall|pg_restore|psql|pg_amcheck|vacuumdb|reindexdb|pg_upgrade)"),
             {
-                *("features/backup/jobs/drill.py", "features/integrity/task.py"),
+                *("features/backup/jobs/drill.py", "features/integrity/amcheck.py"),
                 *("features/backup/recovery/dump.py", "features/backup/recovery/pg_restore.py"),
                 "features/backup/recovery/dependents.py",
                 *(f"features/upgrade/jobs/{name}.py" for name in ("pg_upgrade", "rehearsal", "tend")),
