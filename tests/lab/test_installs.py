@@ -49,7 +49,10 @@ def test_a_checkout_and_a_wheel_install_the_same_locked_packages(home, release):
     packages = release(REPOSITORY)
     assert release(*home.glob("*.whl")) == packages
     pins = {pin[:2] for pin in (*locked("runtime"), *locked("build"))}
-    assert {name for name, _ in packages - pins} == {"pg-appliance", "pip"}
+    assert {name for name, _ in packages - pins} == {"pg-appliance"}
+    for library in home.glob("releases/*/lib/python*/site-packages"):
+        assert list(library.glob("appliance/features/integrity/__pycache__/scan.*.pyc"))
+        assert list(library.glob("numpy/__pycache__/__init__.*.pyc"))
 
 
 def test_a_host_without_an_index_installs_its_own_wheels(home, release, monkeypatch):

@@ -30,6 +30,7 @@ from ansible_collections.pg_appliance.cluster.plugins.module_utils import cli
 RELEASES = Path(cli.HOME, "releases")
 KEPT = 3
 NO_INDEX = "If this host cannot download the locked files, set appliance_source to the bundle or to a wheelhouse."
+UNUSED = "/site-packages/(pip|setuptools|hatchling|numpy/.*tests)/"
 UNRESOLVED = ["--no-deps", "--no-build-isolation"]
 
 
@@ -73,7 +74,7 @@ def install(module, path):
     os.nice(19)
     os.umask(0o022)
     module.run_command([module.params["python"], "-m", "venv", "--clear", str(path)], check_rc=True)
-    pip = [str(path / "bin/pip"), "install", "--quiet", "--disable-pip-version-check", "--use-pep517"]
+    pip = [str(path / "bin/pip"), "install", "--quiet", "--disable-pip-version-check", "--use-pep517", "--no-compile"]
     with TemporaryDirectory() as place:
         for arguments in for_pip(module, module.params["source"], Path(place, "source"), path):
             code, _, error = module.run_command([*pip, *arguments])
@@ -82,6 +83,10 @@ def install(module, path):
     code, conflicts, _ = module.run_command([pip[0], "check"])
     if code:
         module.fail_json(msg=f"the release's lock does not meet its requirements; run `./dev lock`: {conflicts}")
+    # The node cannot write bytecode here. pip would compile on one core, and it ignores errors too.
+    module.run_command(
+        [str(path / "bin/python"), "-m", "compileall", "-qq", "-j", "4", "-x", UNUSED, str(path / "lib")]
+    )
     module.run_command([str(path / "bin/appliance"), "version"], check_rc=True)
     module.run_command(["sync", "--file-system", str(path)], check_rc=True)
     (path / "complete").touch()

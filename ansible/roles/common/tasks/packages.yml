@@ -18,7 +18,7 @@
     - name: "Install with apt, without starting services: {{ common_packages | join(', ') }}"
       ansible.builtin.apt:
         name: "{{ common_packages }}"
-        update_cache: true
+        update_cache: "{{ not common_lists_current | d(false) }}"
         install_recommends: false
         policy_rc_d: 101
       environment:

@@ -21,6 +21,7 @@
       vars:
         node_server: "{{ ansible_facts.packages['postgresql' ~ _appliance_major ~ '-server'] | last }}"
         common_optional: true # the release may have brought the modules
+        common_lists_current: "{{ common_installed is defined }}" # this run has already updated them
         common_packages:
           - gcc
           - >-
