@@ -4,7 +4,6 @@ Only one switchover or failover runs at a time, and a member takes part in only 
 """
 
 from appliance.cluster import wording
-from appliance.cluster.archive_replay.sources import running_replay
 from appliance.cluster.backup.values import Task
 from appliance.cluster.commands import (
     AdvanceOperation,
@@ -78,7 +77,7 @@ def replaced_by_failover(state: ClusterState, target: str) -> Operation | None:
     running = state.running_operation()
     if running is None or state.format < 5:
         return None
-    if state.format >= 6 and running_replay(state) is not None:
+    if state.format >= 6 and state.running_replay is not None:
         return running
     return running if running.kind is OperationKind.SWITCHOVER or running.target != target else None
 

@@ -279,6 +279,13 @@ class ClusterState:
         return next((o for o in self.operations if o.kind in PAGE_CHECKS and not o.phase.ended), None)
 
     @property
+    def running_replay(self) -> ArchiveReplay | None:
+        """The replay of the archive that belongs to the open election."""
+        replay = self.archive_replay
+        is_running = replay is not None and self.election is not None and self.election.number == replay.election
+        return replay if is_running else None
+
+    @property
     def about_to_stop(self) -> frozenset[str]:
         """Members that are in maintenance, or whose restart or reinitialization is running or next."""
         works = (o.next_step for o in self.under_way if o.kind in {OperationKind.RESTART, OperationKind.REINIT})

@@ -60,7 +60,7 @@ class WithArchive(Model):
 
     def _leader(self, world):
         yield from super()._leader(world)
-        replay = sources.running_replay(self.state(world.log))
+        replay = self.state(world.log).running_replay
         if replay is not None and replay.found is None:
             end = Position(1, len(ARCHIVE))
             found = ArchiveEnd(end, timeline=1) if replay.start < end else ArchiveEnd()
@@ -115,7 +115,7 @@ def fault_of(model, world):
     state = model.state(world.log)
     held = state.appointment
     vote = model.look(world, SURVIVOR).report.vote if node.up else None
-    is_final = vote is not None and vote.election == state.epoch and sources.running_replay(state) is None
+    is_final = vote is not None and vote.election == state.epoch and state.running_replay is None
     if node.running and node.restores and (is_final or held.node == "n2"):
         return "reads the archive after its vote"
     if held.node == "n2" and held.start.lsn < len(ARCHIVE):

@@ -12,18 +12,12 @@ def last_replay(state: ClusterState) -> ArchiveReplay | None:
     return replay if is_current else None
 
 
-def running_replay(state: ClusterState) -> ArchiveReplay | None:
-    replay = state.archive_replay
-    is_running = replay is not None and state.election is not None and state.election.number == replay.election
-    return replay if is_running else None
-
-
 def replayed_timeline(state: ClusterState, member: str, pledge: int) -> int | None:
     """Return the timeline that this member is to restore from the archive now, or None.
 
     A restarted node can see an older state. With a later pledge it may already have voted, so it reads nothing (R6).
     """
-    replay = running_replay(state)
+    replay = state.running_replay
     if replay is None or replay.member != member or replay.election != pledge:
         return None
     return None if replay.found is None or replay.found.position is None else replay.found.timeline

@@ -6,7 +6,7 @@ from typing import assert_never
 
 from appliance.cluster import operations
 from appliance.cluster.archive_replay.commands import BeginReplay, EndReplay, NoteArchiveEnd, ReplayCommand
-from appliance.cluster.archive_replay.sources import current_timeline, last_replay, may_follow, running_replay
+from appliance.cluster.archive_replay.sources import current_timeline, last_replay, may_follow
 from appliance.cluster.archive_replay.values import ArchiveEnd, ArchiveReplay
 from appliance.cluster.records import Event
 from appliance.cluster.state import ClusterState
@@ -20,7 +20,7 @@ _SEARCHING = "{0} searches the archive for WAL that it lacks"
 def step(state: ClusterState, command: ReplayCommand) -> ClusterState | str:
     if state.appointment is None or state.election is None or state.election.number != command.election:
         return f"election.moved: primary election {command.election} is not open"
-    replay = running_replay(state)
+    replay = state.running_replay
     if isinstance(command, BeginReplay):
         return appointment_refused(state) or _begin(state, command)
     if replay is None:
@@ -36,7 +36,7 @@ def step(state: ClusterState, command: ReplayCommand) -> ClusterState | str:
 
 def appointment_refused(state: ClusterState) -> str | None:
     """No vote is final while a member reads the archive."""
-    replay = running_replay(state)
+    replay = state.running_replay
     return None if replay is None else f"election.replaying: {replay.member} is replaying the archive"
 
 

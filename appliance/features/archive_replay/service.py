@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from functools import partial
 
 from appliance.cluster.archive_replay.commands import EndReplay, NoteArchiveEnd
-from appliance.cluster.archive_replay.sources import running_replay
 from appliance.cluster.archive_replay.values import ArchiveEnd, ArchiveReplay
 from appliance.cluster.values import Position
 from appliance.frozen import replace
@@ -45,7 +44,7 @@ class ArchiveReplayService(Service):
         """the start, result and end time of the last dry run, if it was given up without finding any WAL"""
 
     def plan(self, snapshot: NodeSnapshot) -> Iterator[Job]:
-        replay = running_replay(snapshot.state)
+        replay = snapshot.state.running_replay
         if replay is None or replay.member != snapshot.node:
             return
         if replay.found is None:

@@ -3,7 +3,7 @@
 from typing import ClassVar
 
 from appliance.cluster.archive_replay.commands import EndReplay
-from appliance.cluster.archive_replay.sources import last_replay, running_replay
+from appliance.cluster.archive_replay.sources import last_replay
 from appliance.cluster.config import Policy
 from appliance.cluster.lsn import format_lsn
 from appliance.cluster.state import ClusterState
@@ -37,7 +37,7 @@ def give_up_replay(state: ClusterState, observation: Observation, policy: Policy
         or observation.postmaster is not None
     ):
         return None
-    is_running = running_replay(state) is not None
+    is_running = state.running_replay is not None
     if failed is not None and failed.in_recovery:
         if 0 < failed.record_lsn < replay.start.lsn:
             return None

@@ -65,7 +65,7 @@ def _has_last_primary(state: ClusterState, votes: tuple[Vote, ...]) -> bool:
 
 def advance_replay(situation: Situation) -> Plan | None:
     """End the replay at the end of the archive, or when it stands still. No later rule runs meanwhile."""
-    replay = sources.running_replay(situation.state)
+    replay = situation.state.running_replay
     if replay is None:
         return None
     if reason := _why_interrupted(situation, replay):

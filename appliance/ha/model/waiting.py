@@ -7,7 +7,6 @@ import math
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
-from appliance.cluster.archive_replay.sources import running_replay
 from appliance.cluster.state import ClusterState
 from appliance.frozen import frozen, replace
 from appliance.ha.model.activity import Work, progresses
@@ -65,7 +64,7 @@ class ProgressClock:
 
 
 def _archive_end_lsn(state: ClusterState) -> int:
-    replay = running_replay(state)
+    replay = state.running_replay
     end = replay.found.position if replay is not None and replay.found is not None else None
     return 0 if end is None else end.lsn
 

@@ -5,7 +5,6 @@ This module does no I/O and reads no clock.
 
 from collections.abc import Mapping
 
-from appliance.cluster.archive_replay.sources import running_replay
 from appliance.cluster.progress import is_record_end, reached_lsn
 from appliance.cluster.state import ClusterState
 from appliance.frozen import replace
@@ -102,7 +101,7 @@ class Assembly:
             self._answered_s = now_s
         if instance is not None or not runs:
             self._seen_s = now_s
-        replay = running_replay(state)
+        replay = state.running_replay
         if state.election is None or (replay is not None and replay.member == self._me):  # it votes afterwards
             self._elected_s = now_s
         if not runs:

@@ -41,8 +41,8 @@ def test_help_imports_neither_http_nor_yaml_nor_pydantic():
 import sys
 from appliance.cli.main import run
 run(["--help"])
-heavy = {"httpx2", "yaml", "pydantic", "psycopg", "rich", "psutil", "asyncio"} & set(sys.modules)
-sys.exit(", ".join(sorted(heavy)) or 0)
+heavy = {"httpx2", "yaml", "pydantic", "psycopg", "rich", "psutil", "asyncio", "appliance.cluster.state"}
+sys.exit(", ".join(sorted(heavy & set(sys.modules))) or 0)
 """
     found = subprocess.run([sys.executable, "-c", code], cwd=ROOT, capture_output=True, text=True, check=False)
 

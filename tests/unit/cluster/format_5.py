@@ -6,7 +6,6 @@ from appliance.cluster.access.commands import BindKey, RolesChecked
 from appliance.cluster.access.values import Access, MemberKey
 from appliance.cluster.activity.commands import EndedFinding, NoteFindings, NoteSignal, OpenFinding
 from appliance.cluster.archive_replay.commands import BeginReplay, EndReplay, NoteArchiveEnd
-from appliance.cluster.archive_replay.sources import running_replay
 from appliance.cluster.archive_replay.values import ArchiveEnd
 from appliance.cluster.backup.commands import EndTask, EndTaskWithCause
 from appliance.cluster.causes import Failure, PrimaryStop, StopCause
@@ -60,7 +59,7 @@ def next_step(present, tape):
     if not present.initialised and tape.pick(True, False):
         begin = BeginBootstrap("shop", "pg1", {})
         return BootstrapWithOptions(begin, PLAN, False, tape.pick(False, True), tape.pick(0, 1_800_000_000))
-    if present.election is not None and tape.pick(True, running_replay(present) is not None, False):
+    if present.election is not None and tape.pick(True, present.running_replay is not None, False):
         return _replay_step(present, tape)
     if present.access.unchecked_epoch and tape.pick(True, False):
         return RolesChecked(present.access.unchecked_epoch, tape.pick("", "bob cannot log in"), "")
@@ -90,7 +89,7 @@ def next_step(present, tape):
 
 def _replay_step(present, tape):
     number = present.election.number
-    if running_replay(present) is None:
+    if present.running_replay is None:
         return BeginReplay(number, "pg2", Position(1, 100), AT)
     timeline = tape.pick(present.appointment.timeline, present.highest_timeline + 1)
     found = ArchiveEnd(Position(timeline, 900), "shop-1", timeline, (Position(1, 100),))
