@@ -248,7 +248,8 @@ class _Workers:
     def _work(self, attempt: Callable[[], None]) -> None:
         inbox = queue.SimpleQueue[Callable[[], None]]()
         while True:
-            attempt()
+            with suppress(Exception):  # without a result, the test is repeated
+                attempt()
             self._idle.append(inbox)
             attempt = inbox.get()
 

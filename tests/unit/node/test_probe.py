@@ -93,6 +93,16 @@ def test_attempts_reuse_a_thread_unless_it_hangs():
     hang.set()
 
 
+def test_an_attempt_that_raises_does_not_count_as_hung():
+    workers = probe._Workers()
+    for _ in range(probe.MOST_ATTEMPTS + 1):
+        assert workers.begin(lambda: 1 / 0)
+        until_s = time.monotonic() + 30
+        while workers.are_busy:
+            assert time.monotonic() < until_s
+            time.sleep(0.01)
+
+
 def test_only_a_limited_number_of_attempts_can_hang():
     workers, hang = probe._Workers(), threading.Event()
     begun = [workers.begin(hang.wait) for _ in range(probe.MOST_ATTEMPTS + 1)]
