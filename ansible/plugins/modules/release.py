@@ -83,10 +83,8 @@ def install(module, path):
     code, conflicts, _ = module.run_command([pip[0], "check"])
     if code:
         module.fail_json(msg=f"the release's lock does not meet its requirements; run `./dev lock`: {conflicts}")
-    # The node cannot write bytecode here. pip would compile on one core, and it ignores errors too.
-    module.run_command(
-        [str(path / "bin/python"), "-m", "compileall", "-qq", "-j", "4", "-x", UNUSED, str(path / "lib")]
-    )
+    # The node cannot write bytecode here. As with pip, a file that does not compile is no error.
+    module.run_command([str(path / "bin/python"), "-m", "compileall", "-qq", "-x", UNUSED, str(path / "lib")])
     module.run_command([str(path / "bin/appliance"), "version"], check_rc=True)
     module.run_command(["sync", "--file-system", str(path)], check_rc=True)
     (path / "complete").touch()
