@@ -31,6 +31,7 @@ from appliance.cluster.redaction import (
 )
 from appliance.config.model import NodeConfig
 from appliance.postgres.config.credentials import Credentials
+from appliance.postgres.config.include import REPLICATION_FILE
 from appliance.postgres.log.redaction import without_statements
 from appliance.postgres.util.errors import PostgresError
 
@@ -120,6 +121,7 @@ def _from_host(configs: Sequence[NodeConfig], *, with_statements: bool) -> Itera
             "guard.log": directory / "guard" / "guard.log",
             "notes.json": directory / "notes.json",
             "appliance.conf": config.postgresql.data_dir / "appliance.conf",
+            "replication.conf": config.postgresql.data_dir / REPLICATION_FILE,
         }.items():
             try:
                 text = _tail(path)

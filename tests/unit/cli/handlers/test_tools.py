@@ -15,6 +15,7 @@ from appliance.cli.client.http import Answer
 from appliance.cluster.records import OperationKind, Phase
 from appliance.cluster.redaction import HIDDEN, redacted
 from appliance.ha.model.requests import Cancel, Configure
+from appliance.postgres.config.include import REPLICATION_FILE
 from appliance.status.snapshot import LogLine
 from tests.unit.cli.conftest import TOKEN
 
@@ -79,6 +80,9 @@ def test_a_report_holds_no_secret(appliance, node, config, tmp_path, monkeypatch
     (tmp_path / "pgpass").write_text("*:*:*:appliance_replication:r3pl1cate\n")
     said = "r3pl1cate k33p-m3 postgres://app:0ther@db/x CREATE ROLE a PASSWORD 'th1rd'"
     (tmp_path / "postgres.log").write_text(f"{said}\n")
+    (tmp_path / "data").mkdir(exist_ok=True)
+    upstream = "primary_conninfo = 'host=pg2 password=f0urth'\nrecovery_min_apply_delay = '1h'\n"
+    (tmp_path / "data" / REPLICATION_FILE).write_text(upstream)
     node.lines = (LogLine("pg1", LINES[0].at, "info", "job.ended", {"output": f"token={TOKEN}"}),)
 
     made = appliance("report", "--file", "r.zip", "--config", config)
@@ -88,7 +92,8 @@ def test_a_report_holds_no_secret(appliance, node, config, tmp_path, monkeypatch
         parts = {name: bundle.read(name).decode() for name in bundle.namelist()}
     assert {"cluster/cluster.json", "cluster/logs.json", "pg1/node.yml", "pg1/postgres.log"} <= parts.keys()
     text = "\n".join(parts.values())
-    assert not [secret for secret in ("r3pl1cate", "k33p-m3", "0ther", "th1rd", TOKEN) if secret in text]
+    assert not [secret for secret in ("r3pl1cate", "k33p-m3", "0ther", "th1rd", "f0urth", TOKEN) if secret in text]
+    assert "recovery_min_apply_delay = '1h'" in parts["pg1/replication.conf"]
     assert HIDDEN in parts["pg1/postgres.log"]
     assert appliance("report", "--file", "r.zip", "--config", config).code == 4
 
