@@ -42,6 +42,7 @@ import shutil
 import statistics
 import subprocess
 import sys
+import sysconfig
 import time
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
@@ -294,7 +295,7 @@ def main() -> int:
         "--starved", action="store_true", help="with --against: as --brief, and a quarter of a core for each host"
     )
     options = parser.parse_args()
-    if options.starved and (not options.against or options.only == ["cost"] or os.geteuid() != 0):
+    if options.starved and (not options.against or "cost" in options.only or os.geteuid() != 0):
         parser.error("--starved needs root and --against patroni, and does not measure `cost`")
     if options.against and not set(options.only) <= set(patroni.NAMES):
         parser.error(f"--against patroni measures only {', '.join(patroni.NAMES)}")
@@ -315,6 +316,7 @@ def main() -> int:
         parser.error(f"--compare: {options.compare} is not a Python interpreter")
     for package in ("appliance", "raft"):  # as in an installation; otherwise every process may have to compile them
         compileall.compile_dir(REPOSITORY / package, quiet=1)
+    compileall.compile_dir(Path(sysconfig.get_path("purelib"), "patroni"), quiet=1)
     try:
         build_all(server_directories())
     except (OSError, PostgresError) as error:

@@ -19,7 +19,7 @@ _BUSY_LIMIT_S = 3.0
 
 
 class Sweeper:
-    """Clears `directory` with all its processes, mounts, and the network namespaces named."""
+    """Clears `directory` with all its processes, mounts and cgroups, and the network namespaces named."""
 
     def __init__(self, directory: Path, namespaces: Sequence[str] = ()) -> None:
         self._process = subprocess.Popen(
@@ -54,6 +54,9 @@ def main() -> None:
     kill_all(directory)
     for mount in _mounts_below(directory):
         _unmount(mount)
+    for root in ("/sys/fs/cgroup", "/sys/fs/cgroup/cpu"):
+        for group in Path(root).glob(f"{directory.name}-*"):
+            group.rmdir()
     for name in order["namespaces"]:
         if os.path.exists(f"/run/netns/{name}"):
             subprocess.run(["ip", "netns", "delete", name], check=True)

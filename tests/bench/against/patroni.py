@@ -10,7 +10,7 @@ from tests.bench.against import events
 from tests.bench.against.by_hand import ByHand
 from tests.bench.against.cost import host_cost
 from tests.bench.against.phases import summary
-from tests.bench.against.starved import starved
+from tests.bench.against.starved import starve_hosts
 from tests.bench.against.systems import Appliance, Patroni
 from tests.bench.clients import calm, storm
 from tests.bench.result import Result, ratio
@@ -34,7 +34,7 @@ ROWS = {
 NEAR_THE_TOOLS = {"switchover": 1.5, "postmaster-killed": 1.5}
 """By row: how many times as long as PostgreSQL's tools it may take with calm clients."""
 CLIENTS = {None: "no clients", calm: "calm clients", storm: "reconnect storm"}
-SCALE, STARVED_SCALE = 50, 10
+SCALE = 50
 
 
 def against_patroni(names, runs, *, brief=False, starve=False):
@@ -65,12 +65,12 @@ def _take_turns(wanted, runs, *, brief, starve, load=False):
     with ExitStack() as stack:
         systems = [stack.enter_context(kind(parameters)) for kind in _kinds(brief=brief)]
         for system in systems:
-            if starve:
-                stack.enter_context(starved(system))
             system.form()
             system.settle()
             if load:
-                events.fill(system, STARVED_SCALE if starve else SCALE)
+                events.fill(system, SCALE)
+            if starve:
+                starve_hosts(system)
         for _ in range(runs):
             systems.reverse()
             for clients, event, system in itertools.product([calm] if brief else [calm, storm], wanted, systems):
@@ -82,7 +82,9 @@ def _take_turns(wanted, runs, *, brief, starve, load=False):
 
 def _formations(runs, *, brief, starve):
     for kind in _kinds(brief=brief) * runs:
-        with kind() as system, starved(system) if starve else nullcontext():
+        with kind() as system:
+            if starve:
+                starve_hosts(system)
             yield from ((system.label, (row, None), *rest) for row, *rest in events.form(system))
 
 
