@@ -248,8 +248,7 @@ class _Workers:
     def _work(self, attempt: Callable[[], None]) -> None:
         inbox = queue.SimpleQueue[Callable[[], None]]()
         while True:
-            with suppress(Exception):  # without a result, the test is repeated
-                attempt()
+            attempt()
             self._idle.append(inbox)
             attempt = inbox.get()
 
@@ -291,6 +290,8 @@ def _run(
         result = {"error": error.strerror or str(error), "broken": error.errno in BROKEN}
         result["exhausted"] = error.errno in {errno.ENOSPC, errno.EDQUOT}
         counts = is_first
+    except Exception as error:  # noqa: BLE001  without a result, the idle thread would look like a hung disk
+        result, counts = {"error": repr(error), "broken": False}, is_first
     if counts:
         results.put(result)
 

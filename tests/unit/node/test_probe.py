@@ -93,13 +93,14 @@ def test_attempts_reuse_a_thread_unless_it_hangs():
     hang.set()
 
 
-def test_an_attempt_that_raises_does_not_count_as_hung():
+def test_an_attempt_that_raises_is_neither_a_hung_nor_a_broken_disk(monkeypatch, tmp_path):
+    monkeypatch.setitem(probe.TRIES, "data", lambda *_: 1 / 0)
+    monkeypatch.setattr(probe, "say", lambda *_: None)
     workers = probe._Workers()
     for _ in range(probe.MOST_ATTEMPTS + 1):
-        assert workers.begin(lambda: 1 / 0)
-        until_s = time.monotonic() + 30
+        result = probe._first_result("data", str(tmp_path), "", workers)
+        assert result == {"error": "ZeroDivisionError('division by zero')", "broken": False}
         while workers.are_busy:
-            assert time.monotonic() < until_s
             time.sleep(0.01)
 
 
