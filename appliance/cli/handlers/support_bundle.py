@@ -31,7 +31,7 @@ from appliance.cluster.redaction import (
 )
 from appliance.config.model import NodeConfig
 from appliance.postgres.config.credentials import Credentials
-from appliance.postgres.config.include import REPLICATION_FILE
+from appliance.postgres.config.include import OVERRIDE_FILE, REPLICATION_FILE
 from appliance.postgres.log.redaction import without_statements
 from appliance.postgres.util.errors import PostgresError
 
@@ -122,6 +122,7 @@ def _from_host(configs: Sequence[NodeConfig], *, with_statements: bool) -> Itera
             "notes.json": directory / "notes.json",
             "appliance.conf": config.postgresql.data_dir / "appliance.conf",
             "replication.conf": config.postgresql.data_dir / REPLICATION_FILE,
+            OVERRIDE_FILE: directory / OVERRIDE_FILE,
         }.items():
             try:
                 text = _tail(path)
