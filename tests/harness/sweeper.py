@@ -53,20 +53,20 @@ def main() -> None:
         thaw(mount)  # who writes to a frozen disk cannot be killed
     kill_all(directory)
     for mount in _mounts_below(directory):
-        _unmount(mount)
-    for root in ("/sys/fs/cgroup", "/sys/fs/cgroup/cpu"):
-        for group in Path(root).glob(f"{directory.name}-*"):
-            group.rmdir()
+        _release("umount", mount)
+    for controller in ("", "cpu", "blkio"):
+        for group in Path("/sys/fs/cgroup", controller).glob(f"{directory.name}*"):
+            _release("rmdir", str(group))
     for name in order["namespaces"]:
         if os.path.exists(f"/run/netns/{name}"):
             subprocess.run(["ip", "netns", "delete", name], check=True)
     shutil.rmtree(directory)
 
 
-def _unmount(mount: str) -> None:
+def _release(program: str, place: str) -> None:
     """It is busy for a moment while a process ends by itself that had files there: `kill_all` does not see that one."""
     until_s = time.monotonic() + _BUSY_LIMIT_S
-    while subprocess.run(["umount", mount], check=time.monotonic() > until_s).returncode != 0:
+    while subprocess.run([program, place], check=time.monotonic() > until_s).returncode != 0:
         time.sleep(0.1)
 
 
