@@ -2,11 +2,13 @@
 
 import json
 import shutil
+import subprocess
 import sys
 
 import pytest
 from packaging.utils import canonicalize_name
 
+from appliance import __version__
 from tests.harness.places import fresh_directory
 from tests.harness.sweeper import REPOSITORY
 from tests.lab.test_files import ANSIBLE
@@ -61,6 +63,16 @@ def test_a_host_without_an_index_installs_its_own_wheels(home, release, monkeypa
     monkeypatch.setenv("PIP_NO_INDEX", "1")
     monkeypatch.setenv("PIP_FIND_LINKS", str(home / "own"))
     assert {"pg-appliance", "pysyncobj"} <= dict(release(wheel)).keys()
+
+
+@pytest.mark.parametrize(("version", "warns"), [("9.0.0.dev0", True), ("9.0.0", False)])
+def test_the_installation_of_a_development_version_has_a_warning(home, release, version, warns):
+    file = home / "source/appliance/__init__.py"
+    file.write_text(file.read_text().replace(__version__, version))
+    module = ("-m", "pg_appliance.cluster.release", "-a", f"source={home}/source python={sys.executable}")
+    command = [sys.executable, "-m", "ansible", "adhoc", "localhost", *module]
+    done = subprocess.run(command, input="", capture_output=True, text=True, check=True)
+    assert (f"appliance {version} is a development version" in done.stderr) == warns
 
 
 def test_a_download_with_another_hash_is_refused(home, release):

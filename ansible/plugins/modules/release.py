@@ -85,7 +85,9 @@ def install(module, path):
         module.fail_json(msg=f"the release's lock does not meet its requirements; run `./dev lock`: {conflicts}")
     # The node cannot write bytecode here. As with pip, a file that does not compile is no error.
     module.run_command([str(path / "bin/python"), "-m", "compileall", "-qq", "-x", UNUSED, str(path / "lib")])
-    module.run_command([str(path / "bin/appliance"), "version"], check_rc=True)
+    version = module.run_command([str(path / "bin/appliance"), "version"], check_rc=True)[1].strip()
+    if ".dev" in version:
+        module.warn(f"{version} is a development version; for production, set appliance_source to a release")
     module.run_command(["sync", "--file-system", str(path)], check_rc=True)
     (path / "complete").touch()
 
