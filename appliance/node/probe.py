@@ -291,7 +291,7 @@ def _run(
         result["exhausted"] = error.errno in {errno.ENOSPC, errno.EDQUOT}
         counts = is_first
     except Exception as error:  # noqa: BLE001  without a result, the idle thread would look like a hung disk
-        result, counts = {"error": repr(error), "broken": False}, is_first
+        result, counts = {"error": repr(error), "unexpected": True}, is_first
     if counts:
         results.put(result)
 

@@ -149,6 +149,9 @@ class ProbeClient:
         """Return why the probe is not working, or an empty string. A hung attempt is a result, not a probe failure."""
         if self._start_error:
             return f"its probe cannot be started: {self._start_error}"
+        for place in self._places.values():
+            if place.result.get("unexpected"):
+                return f"its probe fails: {place.result['error']}"
         silent_s = now_s - self._heard_s
         if silent_s <= SILENT_LIMIT_S or self._hung_s(now_s):
             return ""

@@ -93,15 +93,20 @@ def test_attempts_reuse_a_thread_unless_it_hangs():
     hang.set()
 
 
-def test_an_attempt_that_raises_is_neither_a_hung_nor_a_broken_disk(monkeypatch, tmp_path):
+def test_an_attempt_that_raises_is_a_fault_of_the_probe_and_not_of_the_disk(monkeypatch, tmp_path):
     monkeypatch.setitem(probe.TRIES, "data", lambda *_: 1 / 0)
     monkeypatch.setattr(probe, "say", lambda *_: None)
     workers = probe._Workers()
     for _ in range(probe.MOST_ATTEMPTS + 1):
         result = probe._first_result("data", str(tmp_path), "", workers)
-        assert result == {"error": "ZeroDivisionError('division by zero')", "broken": False}
+        until_s = time.monotonic() + 30
         while workers.are_busy:
+            assert time.monotonic() < until_s
             time.sleep(0.01)
+    client = ProbeClient(tmp_path, tmp_path / "socket")
+    client._places["data"].receive({**result, "at": 0.0})
+    assert client._places["data"].failing_since_s is None
+    assert client._why_unwatched(0.0) == "its probe fails: ZeroDivisionError('division by zero')"
 
 
 def test_only_a_limited_number_of_attempts_can_hang():
