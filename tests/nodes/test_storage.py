@@ -292,8 +292,8 @@ def test_a_standby_with_a_full_disk_uses_its_reserve_and_then_waits_for_space():
 
 
 @contextmanager
-def _throttled(disk, pids, bytes_per_s):
-    group, device = BLKIO / f"appliance-test-{os.getpid()}", disk.place.stat().st_dev
+def _throttled(cluster, disk, pids, bytes_per_s):
+    group, device = BLKIO / cluster.directory.name, disk.place.stat().st_dev
 
     def limit(rate):
         (group / "blkio.throttle.write_bps_device").write_text(f"{os.major(device)}:{os.minor(device)} {rate}")
@@ -326,7 +326,7 @@ def test_a_disk_that_a_checkpoint_saturates_costs_no_failover_until_it_stops():
             session.execute("SET statement_timeout = 0")
             session.execute("CREATE TABLE ballast AS SELECT repeat('x', 1000) FROM generate_series(1, 100000)")
             probes = subprocess.check_output(["pgrep", "-f", f"probe.py {old.data_dir}"], text=True).split()
-            with _throttled(disk, [*old.postgres_processes(), *probes], 2 << 20) as limit:
+            with _throttled(cluster, disk, [*old.postgres_processes(), *probes], 2 << 20) as limit:
                 session.pgconn.send_query(b"CHECKPOINT")
                 cluster.wait_until(lambda: "storage.saturated" in problems(old), 45, "the probe waits for long", 0.5)
                 time.sleep(3)
