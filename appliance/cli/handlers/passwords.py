@@ -159,10 +159,10 @@ def _expect_generated(client: Client, users: Sequence[str]) -> None:
 
 def _after(old: Credentials | None, users: Sequence[str], *, application: bool, own: bool) -> Credentials:
     """`own` selects the replication and rewind roles."""
-    new = old or Credentials.generate()
-    new = replace(new, replication=new_password(), rewind=new_password()) if own else new
+    old = old or Credentials.generate()
+    new = replace(old, replication=new_password(), rewind=new_password()) if own else old
     new = replace(new, application=new_password()) if application else new
-    new = replace(new, roles={**new.roles, **{user: new_password() for user in users}}).stamped()
+    new = replace(new, roles={**new.roles, **{user: new_password() for user in users}}).stamped_after(old)
     return replace(new, replication_rotated_at=new.rotated_at) if own else new
 
 

@@ -184,4 +184,4 @@ class DeclaredService(Service):
             if rotated is not None and rotated.rotated_at > credentials.rotated_at:
                 self._local.passwords.take_from_file(rotated)
             else:
-                self._local.passwords.take_newer(replace(credentials, roles=kept).stamped())
+                self._local.passwords.take_newer(replace(credentials, roles=kept).stamped_after(credentials))

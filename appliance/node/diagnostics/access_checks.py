@@ -1,5 +1,6 @@
 """Name the ways in which more than the intended clients have access, each with the step that ends it."""
 
+import shlex
 from collections.abc import Iterator
 from contextlib import closing, suppress
 
@@ -7,7 +8,7 @@ from appliance.cluster.access.values import RevokedKey
 from appliance.config.model import NodeConfig
 from appliance.node.tls import certificates
 from appliance.postgres.client.monitor import Monitor
-from appliance.postgres.config.credentials import Credentials
+from appliance.postgres.config.credentials import APPLICATION_KEY, Credentials
 from appliance.postgres.config.roles import OLD_SESSIONS
 from appliance.postgres.config.scram import shows
 from appliance.postgres.config.ssl import INSTEAD, ignored_parameters
@@ -23,6 +24,7 @@ def access_checks(config: NodeConfig, snapshot: NodeSnapshot) -> Iterator[HostCh
     with suppress(PostgresError):  # `status` reports an unreadable file and a stopped server
         if (credentials := Credentials.load(config.credentials_file)) is not None and snapshot.state.standby is None:
             found += _known_passwords(credentials, former_hosts)
+            found += _known_role_passwords(credentials, former_hosts)
             found += _old_sessions(config, snapshot, credentials)
             found += _application_password(config, snapshot, credentials)
     # A host that knows the replication password needs nothing else to read all data.
@@ -35,7 +37,7 @@ def _certificates(config: NodeConfig, snapshot: NodeSnapshot, former_hosts: list
     _, trusted = certificates.authorities(config.tls)
     if holders := sorted({each.member for each in former_hosts if each.binding.ca in trusted}):
         detail = f"the former host of {', '.join(holders)} had the key of a CA that is still trusted"
-        yield "access.ca_key", detail, "replace the CA (docs/how-to/tls-and-passwords.md)"
+        yield "access.ca_key", detail, "replace the CA (docs/how-to/certificates.md)"
     if ignored := ignored_parameters(snapshot.policy.parameters):
         detail = f"the cluster configuration sets {', '.join(ignored)}, which has no effect on a member with `tls`"
         yield "access.ssl_ignored", detail, f"remove that, and {INSTEAD}"
@@ -45,8 +47,19 @@ def _known_passwords(credentials: Credentials, former_hosts: list[RevokedKey]) -
     since = credentials.replication_rotated_at
     if holders := sorted({each.member for each in former_hosts if each.had_passwords and each.at > since}):
         detail = f"the former host of {', '.join(holders)} knows the replication password, and can copy all data"
-        remedy = "run `appliance passwords rotate`, and then rotate the applications' passwords, which it also had"
-        yield "access.passwords", detail, remedy
+        yield "access.passwords", detail, "run `appliance passwords rotate`"
+
+
+def _known_role_passwords(credentials: Credentials, former_hosts: list[RevokedKey]) -> _Found:
+    left_at = max((each.at for each in former_hosts if each.had_passwords), default="")
+    for role in sorted(credentials.of_applications()):
+        if left_at > credentials.roles_set_at.get(role, ""):
+            if role == APPLICATION_KEY:
+                name, option = "the initial application role", "--application"
+            else:
+                name, option = f"the role {role}", f"--user {shlex.quote(role)}"
+            remedy = f"run `appliance passwords rotate {option}`, and give the application its new password"
+            yield "access.role_password", f"a former host knows the password of {name}", remedy
 
 
 def _old_sessions(config: NodeConfig, snapshot: NodeSnapshot, credentials: Credentials) -> _Found:

@@ -18,7 +18,10 @@ PASSFILE = "pgpass"
 METRICS_ROLE = "appliance_metrics"
 """It has no password, and exists only once a member has custom metrics."""
 EXPORTER_ROLE = "appliance_exporter"
+APPLICATION_KEY = ""
+"""Stands for the role of `bootstrap.application`, whose name is not stored here."""
 _ENTROPY_BYTES = 24
+_OPTIONAL_KEYS = {"roles", "replication_rotated_at", "roles_set_at"}
 
 
 def new_password() -> str:
@@ -38,6 +41,8 @@ class Credentials:
     """the passwords of declared roles"""
     replication_rotated_at: str = field(default="", repr=False)
     """the last rotation of the first two passwords; empty if there was none since 0.5.0"""
+    roles_set_at: Mapping[str, str] = field(default_factory=dict, repr=False, hash=False)
+    """when each application's password was set; missing if that was at the bootstrap, or before 0.7.0"""
 
     @classmethod
     def generate(cls, *, application: bool = False) -> Self:
@@ -49,6 +54,18 @@ class Credentials:
         if self.rotated_at:
             at = max(at, datetime.fromisoformat(self.rotated_at) + timedelta(seconds=1))
         return replace(self, rotated_at=at.isoformat(timespec="microseconds"))
+
+    def stamped_after(self, old: Self) -> Self:
+        """Return them stamped, with that time for each application's password that differs from `old`."""
+        new, before = self.stamped(), old.of_applications()
+        set_at = {
+            role: old.roles_set_at.get(role, "") if before.get(role) == password else new.rotated_at
+            for role, password in self.of_applications().items()
+        }
+        return replace(new, roles_set_at={role: at for role, at in set_at.items() if at})
+
+    def of_applications(self) -> dict[str, str]:
+        return {**self.roles, **({APPLICATION_KEY: self.application} if self.application else {})}
 
     def by_role(self, application_user: str | None) -> dict[str, str]:
         """Return the applications' passwords. The role of `bootstrap.application` keeps its own if it is declared."""
@@ -70,9 +87,7 @@ class Credentials:
         write_atomically(path, json.dumps(self.to_json()) + "\n")
 
     def to_json(self) -> dict[str, object]:
-        return {
-            key: value for key, value in asdict(self).items() if value or key not in {"roles", "replication_rotated_at"}
-        }
+        return {key: value for key, value in asdict(self).items() if value or key not in _OPTIONAL_KEYS}
 
     @classmethod
     def from_json(cls, document: object) -> Self:
@@ -90,7 +105,10 @@ class Credentials:
                 rotated_at, replication_at = (
                     str(more.get(key, "")) for key in ("rotated_at", "replication_rotated_at")
                 )
-                return cls(replication, rewind, application, rotated_at, dict(roles), replication_at)
+                set_at = more.get("roles_set_at", {})
+                if not isinstance(set_at, Mapping) or not all(isinstance(at, str) for at in set_at.values()):
+                    raise ValueError("invalid credentials: 'roles_set_at' must map names to times")
+                return cls(replication, rewind, application, rotated_at, dict(roles), replication_at, dict(set_at))
             case _:
                 raise ValueError("invalid credentials: 'replication', 'rewind' and 'application' must be strings")
 

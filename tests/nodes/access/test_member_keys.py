@@ -105,7 +105,9 @@ def test_a_replaced_and_a_removed_host_lose_raft_and_the_api(tmp_path):
         assert {"access.certificates", "access.ca_key", "access.passwords"} <= found.keys()
         assert (removed.name in found["access.ca_key"], replaced.name in found["access.ca_key"]) == (True, False)
         do(primary, "passwords", "rotate")
-        assert "access.passwords" not in checks(primary)
+        assert {"access.passwords", "access.role_password"} & checks(primary).keys() == {"access.role_password"}
+        do(primary, "passwords", "rotate", "--application")
+        assert "access.role_password" not in checks(primary)
 
         wipe(removed)
         join(cluster, primary, removed)
