@@ -112,7 +112,7 @@
     - name: Name the secrets that a restore needs
       ansible.builtin.debug:
         msg: >-
-          keep this inventory away from these hosts: after their loss, restore.yml needs the repository's
+          keep a copy of this inventory elsewhere: if all hosts are lost, restore.yml needs the repository's
           location{{ ', and ' ~ secrets | join(', ') if secrets else '' }}
       vars:
         secrets: >-

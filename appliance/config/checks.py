@@ -13,7 +13,7 @@ from appliance.config.queries import load_queries
 from appliance.input import read_key
 from appliance.postgres.config.ssl import check_cas
 
-_TLS_HOW_TO = "docs/how-to/tls-and-passwords.md"
+_TLS_HOW_TO = "docs/how-to/certificates.md"
 
 
 def file_problems(config: NodeConfig) -> Iterator[str]:

@@ -40,7 +40,7 @@ ARCHIVE_LAG_S = 60.0
 _ARCHIVE_SHARE = 0.1
 _QUERY_DELAY_S = 60.0
 """Twice the default max_standby_streaming_delay. A longer wait for a query also delays a failover noticeably."""
-_TLS_HOW_TO = "docs/how-to/tls-and-passwords.md"
+_TLS_HOW_TO = "docs/how-to/certificates.md"
 
 Verdict = Literal["healthy", "degraded", "critical", "stale"]
 
@@ -408,7 +408,7 @@ def _disk_space(status: CurrentStatus, name: str, report: Report) -> Iterator[Fi
 def _why_silent(status: CurrentStatus, name: str) -> str:
     absence = status.snapshot.raft.away.get(name)
     heard = f"; as seen from {status.me}: {absence}" if absence else ""
-    return f"check that the node process on {name} is running and reachable{heard}"
+    return f"check that the node process on {name} is running and reachable, or replace a lost host{heard}"
 
 
 def _postgres(status: CurrentStatus, name: str, report: Report) -> Iterator[Finding]:

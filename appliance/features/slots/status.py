@@ -47,5 +47,5 @@ def slot_checks(status: CurrentStatus) -> Iterator[tuple[str, bool, str, str]]:
             "host.slots",
             not idle,
             detail + inactive,
-            "start the client that uses the inactive slot, or drop the slot",
+            "start the member or client that uses the slot; replace a lost member, or drop a slot of your own",
         )

@@ -226,7 +226,7 @@ PROTECTIONS = (
         _if(lambda s: s.host.setup.plain_cluster, "passwords and rows cross the network unencrypted"),
         key="tls",
         off="off",
-        fix="see `appliance init --help`, or enable TLS as in docs/how-to/tls-and-passwords.md",
+        fix="see `appliance init --help`, or enable TLS as in docs/how-to/certificates.md",
         per_host=True,
         in_node_yml=True,
     ),

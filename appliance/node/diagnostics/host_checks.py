@@ -37,7 +37,7 @@ def setup_checks(config: NodeConfig, binaries: Binaries) -> Iterator[HostCheck]:
     """Yield advice on this node's own settings and programs, which the other members do not know."""
     if config.tls is None and not is_loopback(config.raft.listen):
         detail = f"the Raft port {config.raft.listen} accepts unencrypted, unauthenticated connections from other hosts"
-        remedy = "add `tls` to node.yml (docs/how-to/tls-and-passwords.md), or firewall the port"
+        remedy = "add `tls` to node.yml (docs/how-to/certificates.md), or firewall the port"
         yield HostCheck("host.raft_tls", False, detail, remedy, advice=True)
     if binaries.major in UNTESTED:
         detail = f"this version of pg-appliance has not been tested with PostgreSQL {binaries.major}"
@@ -71,7 +71,7 @@ def ports_check(addresses: Mapping[str, str]) -> HostCheck:
         "host.ports",
         not closed,
         detail,
-        "open that port between all members, also in firewalld or ufw, and check postgresql.listen",
+        "if that member is running, open the port between all members, and check postgresql.listen",
     )
 
 
