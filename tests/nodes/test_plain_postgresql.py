@@ -31,7 +31,7 @@ def slots(node):
 
 @pytest.mark.timeout(600)
 def test_the_servers_keep_their_data_settings_replication_and_archive():
-    pause, save, stop, start, drop_slots = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    pause, save, stop, start, drop_slots, _uninstall = re.findall(r"```sh\n(.*?)```", PAGE.read_text(), re.DOTALL)
     with Cluster(settings={"postgresql": {"parameters": {"work_mem": "7MB", "wal_level": "logical"}}}) as cluster:
         repository = backups.with_backups(cluster)
         backups.run(backups.up(cluster), "switchover", "--yes")
