@@ -46,6 +46,7 @@ def busy_data_disk_on_the_primary(world):
 
 
 def busy_journal_on_a_standby(world):
+    world.operator.configure({"synchronous_mode_strict": False})  # strict commits would need that standby anyway
     world.queue("n3" if world.raft_leader == "n2" else "n2", ("data", "state"), 1.5)
     world.wait(NOTICED_S + 4.0)
     assert promises.survives_loss(world, ["n1"]) == 0
