@@ -74,6 +74,7 @@ def accepting(name, epoch, stopped=""):
 
 @pytest.mark.parametrize("nodes", [3, 4])
 @pytest.mark.slow
+@pytest.mark.timeout(600)
 def test_what_is_left_is_kept_from_there_on_and_who_had_more_rebuilds(nodes):
     listed = BOTH if nodes == 3 else sync_set(1, "n1", "n2", "n3")
     model, counted, healthy = Model(agreed(nodes, listed)), 0, 0
