@@ -580,7 +580,7 @@ def dsn(  # noqa: C901
             "--database",
             "-d",
             metavar="NAME",
-            help="Connect to this database. Default: the one declared for --user, or the application's.",
+            help="Connect to this database. Default: the one that --user owns, or the application's.",
         ),
     ] = None,
     all_sites: Annotated[

@@ -109,22 +109,15 @@ def outcome(client: Client, old: Mapping[str, object], new: Mapping[str, object]
 
 
 def database_of(policy: Policy, user: str) -> str:
-    """Return the declared database that the role owns, or else that one of its groups owns, or else that admits it.
-
-    Return an empty string if there is none.
-    """
+    """Return the declared database that the role owns, or else one of its groups; empty if there is none."""
     groups = [name for name, each in policy.roles.get(user, Role()).member_of.items() if not each.absent]
-    owned = [name for name, database in policy.databases.items() if database.owner == user]
-    of_groups = [name for name, database in policy.databases.items() if database.owner in groups]
-    admitting = [
-        name
-        for name, database in policy.databases.items()
-        if any(role in {user, *groups} and not entry.absent for role, entry in (database.connect or {}).items())
-    ]
-    found = owned or of_groups or admitting
-    if len(found) > 1:
-        raise CommandError(Code.USAGE, f"{user} has the databases {', '.join(found)}; choose one with --dbname")
-    return found[0] if found else ""
+    for owners in ([user], groups):
+        owned = [name for name, database in policy.databases.items() if database.owner in owners]
+        if len(owned) > 1:
+            raise CommandError(Code.USAGE, f"{user} has the databases {', '.join(owned)}; choose one with --dbname")
+        if owned:
+            return owned[0]
+    return ""
 
 
 def expect_connect_privilege(configs: Sequence[Path], user: str, database: str) -> None:
