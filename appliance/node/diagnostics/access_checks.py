@@ -5,10 +5,11 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 
 from appliance.cluster.access.values import RevokedKey
+from appliance.cluster.declared.values import GENERATED
 from appliance.config.model import NodeConfig
 from appliance.node.tls import certificates
 from appliance.postgres.client.monitor import Monitor
-from appliance.postgres.config.credentials import APPLICATION_KEY, Credentials
+from appliance.postgres.config.credentials import APPLICATION_KEY, REPLICATION_ROLE, Credentials
 from appliance.postgres.config.roles import OLD_SESSIONS
 from appliance.postgres.config.scram import shows
 from appliance.postgres.config.ssl import INSTEAD, ignored_parameters
@@ -22,11 +23,19 @@ def access_checks(config: NodeConfig, snapshot: NodeSnapshot) -> Iterator[HostCh
     former_hosts = [each for each in snapshot.state.access.revoked_keys if each.host_left]
     found = [*_certificates(config, snapshot, former_hosts)]
     with suppress(PostgresError):  # `status` reports an unreadable file and a stopped server
-        if (credentials := Credentials.load(config.credentials_file)) is not None and snapshot.state.standby is None:
+        credentials = Credentials.load(config.credentials_file)
+        if credentials is not None and snapshot.state.standby is None:
             found += _known_passwords(credentials, former_hosts)
-            found += _known_role_passwords(credentials, former_hosts)
+            found += _known_role_passwords(config, snapshot, credentials, former_hosts)
             found += _old_sessions(config, snapshot, credentials)
             found += _application_password(config, snapshot, credentials)
+        elif credentials and former_hosts and _is_in_force(config, REPLICATION_ROLE, credentials.replication):
+            # A linked standby site has the passwords of the primary site, which does not know of this host.
+            known = [
+                *_known_passwords(credentials, former_hosts),
+                *_known_role_passwords(config, snapshot, credentials, former_hosts),
+            ]
+            found += [(code, detail, f"in the primary site, {remedy}") for code, detail, remedy in known]
     # A host that knows the replication password needs nothing else to read all data.
     return (HostCheck(code, False, detail, remedy, advice=code != "access.passwords") for code, detail, remedy in found)
 
@@ -50,16 +59,32 @@ def _known_passwords(credentials: Credentials, former_hosts: list[RevokedKey]) -
         yield "access.passwords", detail, "run `appliance passwords rotate`"
 
 
-def _known_role_passwords(credentials: Credentials, former_hosts: list[RevokedKey]) -> _Found:
+def _known_role_passwords(
+    config: NodeConfig, snapshot: NodeSnapshot, credentials: Credentials, former_hosts: list[RevokedKey]
+) -> _Found:
     left_at = max((each.at for each in former_hosts if each.had_passwords), default="")
-    for role in sorted(credentials.of_applications()):
-        if left_at > credentials.roles_set_at.get(role, ""):
-            if role == APPLICATION_KEY:
-                name, option = "the initial application role", "--application"
-            else:
-                name, option = f"the role {role}", f"--user {shlex.quote(role)}"
-            remedy = f"run `appliance passwords rotate {option}`, and give the application its new password"
-            yield "access.role_password", f"a former host knows the password of {name}", remedy
+    initial = config.bootstrap.application.user if config.bootstrap.application else None
+    for key, password in sorted(credentials.of_applications().items()):
+        role = initial if key == APPLICATION_KEY else key
+        is_old = left_at > credentials.roles_set_at.get(key, "")
+        if role is None or not is_old or not _is_in_force(config, role, password):
+            continue
+        declared = snapshot.policy.roles.get(role)
+        if key == APPLICATION_KEY:
+            remedy = "run `appliance passwords rotate --application`"
+        elif declared is not None and declared.password == GENERATED:
+            remedy = f"run `appliance passwords rotate --user {shlex.quote(role)}`"
+        else:
+            remedy = "change it with ALTER ROLE"
+        detail = f"a former host knows the password of the role {role}"
+        yield "access.role_password", detail, f"{remedy}, and give the application its new password"
+
+
+def _is_in_force(config: NodeConfig, role: str, password: str) -> bool:
+    """Return whether the role has this password in PostgreSQL. Raises PostgresError."""
+    with closing(Monitor(config.postgresql.socket_dir, config.postgresql.port)) as monitor:
+        rows = monitor.execute("SELECT rolpassword FROM pg_authid WHERE rolname = $1", [role])
+    return bool(rows) and shows(rows[0][0] or "", password)
 
 
 def _old_sessions(config: NodeConfig, snapshot: NodeSnapshot, credentials: Credentials) -> _Found:

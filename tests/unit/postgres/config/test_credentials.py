@@ -2,6 +2,7 @@ import json
 
 import pytest
 
+from appliance.frozen import replace
 from appliance.postgres.config.credentials import Credentials, write_passfile
 from appliance.postgres.config.scram import verifier
 
@@ -16,6 +17,15 @@ def test_they_are_stored_for_the_owner_only_and_read_back(tmp_path):
     assert Credentials.load(path) == made
     assert Credentials.from_json(json.loads(json.dumps(made.to_json()))) == made
     assert len({made.replication, made.rewind, made.application}) == 3
+
+
+def test_only_a_changed_password_gets_a_new_time():
+    def changed(old, **fields):
+        return Credentials.from_json(replace(old, **fields).stamped_after(old).to_json())
+
+    first = changed(Credentials.generate(application=True), roles={"shop": "a", "kept": "b", "gone": "c"})
+    second = changed(first, replication="new", roles={"shop": "d", "kept": "b"})
+    assert second.roles_set_at == {"shop": second.rotated_at, "kept": first.rotated_at}
 
 
 def test_no_file_is_no_credentials(tmp_path):
