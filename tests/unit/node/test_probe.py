@@ -2,6 +2,7 @@
 
 import os
 import queue
+import shutil
 import signal
 import socket
 import subprocess
@@ -15,6 +16,7 @@ import pytest
 from appliance.node import probe
 from appliance.node.instance import probe_client
 from appliance.node.instance.probe_client import ProbeClient
+from tests.harness.places import fresh_directory
 from tests.harness.processes import alive, heir_of_orphans, send
 
 PATIENCE_S = 2.0
@@ -46,10 +48,13 @@ class Place:
 
 
 @pytest.fixture
-def place(tmp_path):
-    place = Place(tmp_path)
+def place():
+    """It is in memory. On a disk, other programs' writes would count as the progress of a queue, and end a stall."""
+    directory = fresh_directory()
+    place = Place(directory)
     yield place
     place.client.close()
+    shutil.rmtree(directory)
 
 
 def answers(seen):
