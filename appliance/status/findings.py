@@ -349,7 +349,7 @@ def _unwatched(name: str, report: Report) -> Iterator[Finding]:
     if report.storage is not None and report.storage.unwatched:
         message = f"the disks and the postmaster of {name} are not being monitored: {report.storage.unwatched}"
         yield Finding(
-            "storage.unwatched", "degraded", name, message, f"check the log, load, memory and process limit on {name}"
+            "storage.unwatched", "degraded", name, message, f"check the load, free memory and process limit on {name}"
         )
 
 

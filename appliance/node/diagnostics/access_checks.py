@@ -29,13 +29,8 @@ def access_checks(config: NodeConfig, snapshot: NodeSnapshot) -> Iterator[HostCh
             found += _known_role_passwords(config, snapshot, credentials, former_hosts)
             found += _old_sessions(config, snapshot, credentials)
             found += _application_password(config, snapshot, credentials)
-        elif credentials and former_hosts and _is_in_force(config, REPLICATION_ROLE, credentials.replication):
-            # A linked standby site has the passwords of the primary site, which does not know of this host.
-            known = [
-                *_known_passwords(credentials, former_hosts),
-                *_known_role_passwords(config, snapshot, credentials, former_hosts),
-            ]
-            found += [(code, detail, f"in the primary site, {remedy}") for code, detail, remedy in known]
+        elif credentials is not None and former_hosts:
+            found += _known_in_standby_site(config, snapshot, credentials, former_hosts)
     # A host that knows the replication password needs nothing else to read all data.
     return (HostCheck(code, False, detail, remedy, advice=code != "access.passwords") for code, detail, remedy in found)
 
@@ -63,11 +58,12 @@ def _known_role_passwords(
     config: NodeConfig, snapshot: NodeSnapshot, credentials: Credentials, former_hosts: list[RevokedKey]
 ) -> _Found:
     left_at = max((each.at for each in former_hosts if each.had_passwords), default="")
-    initial = config.bootstrap.application.user if config.bootstrap.application else None
+    verifiers = _verifiers(config) if left_at else {}
+    initial = config.bootstrap.application.user if config.bootstrap.application else ""
     for key, password in sorted(credentials.of_applications().items()):
         role = initial if key == APPLICATION_KEY else key
         is_old = left_at > credentials.roles_set_at.get(key, "")
-        if role is None or not is_old or not _is_in_force(config, role, password):
+        if not is_old or role not in verifiers or not shows(verifiers[role], password):
             continue
         declared = snapshot.policy.roles.get(role)
         if key == APPLICATION_KEY:
@@ -80,11 +76,23 @@ def _known_role_passwords(
         yield "access.role_password", detail, f"{remedy}, and give the application its new password"
 
 
-def _is_in_force(config: NodeConfig, role: str, password: str) -> bool:
-    """Return whether the role has this password in PostgreSQL. Raises PostgresError."""
+def _known_in_standby_site(
+    config: NodeConfig, snapshot: NodeSnapshot, credentials: Credentials, former_hosts: list[RevokedKey]
+) -> _Found:
+    """A linked standby site has the passwords of the primary site, which does not know of its former hosts."""
+    if shows(_verifiers(config).get(REPLICATION_ROLE, ""), credentials.replication):
+        for code, detail, remedy in (
+            *_known_passwords(credentials, former_hosts),
+            *_known_role_passwords(config, snapshot, credentials, former_hosts),
+        ):
+            yield code, detail, f"in the primary site, {remedy}"
+
+
+def _verifiers(config: NodeConfig) -> dict[str, str]:
+    """Return the password verifier of each role that has one. Raises PostgresError."""
     with closing(Monitor(config.postgresql.socket_dir, config.postgresql.port)) as monitor:
-        rows = monitor.execute("SELECT rolpassword FROM pg_authid WHERE rolname = $1", [role])
-    return bool(rows) and shows(rows[0][0] or "", password)
+        rows = monitor.execute("SELECT rolname, rolpassword FROM pg_authid")
+    return {role: verifier for role, verifier in rows if role and verifier}
 
 
 def _old_sessions(config: NodeConfig, snapshot: NodeSnapshot, credentials: Credentials) -> _Found:
