@@ -30,6 +30,7 @@ def explore(operations, check):
         EXAMPLES(given(case=operation.as_strategy())(check))()
 
 
+@pytest.mark.timeout(600)  # generating the requests takes a minute or more, depending on the seed
 def test_with_the_right(operations, node):
     def check(case):
         answer = case.call(headers={"Authorization": f"Bearer {TOKEN}"}, timeout=LIMIT_S)
