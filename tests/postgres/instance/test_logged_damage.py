@@ -12,7 +12,6 @@ from appliance.postgres.datadir.checksum import checksum
 from tests.postgres.instance.health_checks import Checks
 
 FORMATS = ("stderr", "csvlog", "jsonlog")
-LEVELS = (("EXCEPTION", "P0001"), ("EXCEPTION", "XX001"), ("WARNING", "01000"), ("LOG", "XX002"))
 PHRASES = (
     "invalid page in block 0 of relation {path}",
     "invalid page in block 4294967295 of relation {path}",
