@@ -41,7 +41,11 @@ def test_one_run_makes_a_healthy_cluster_and_a_second_one_changes_nothing(lab, i
     record_property("figure", f"site.yml with every role: {installed.seconds:.0f} s, again {again.seconds:.0f} s")
     assert again.changed == 0
     first = lab.hosts["n1"]
-    assert b"HEALTHY" in subprocess.check_output([*lab.enter, "ssh", *lab.ssh, first.address, "appliance status"])
+    ssh = [*lab.enter, "ssh", *lab.ssh, first.address]
+    assert b"HEALTHY" in subprocess.check_output([*ssh, "sudo appliance status"])
+    refused = subprocess.run([*ssh, "appliance status"], capture_output=True, check=False)
+    assert (refused.returncode, refused.stdout) == (6, b"")
+    assert b"run this as root" in refused.stderr
     assert first.run("cat /etc/prometheus/appliance/targets-main.yml").count(":8008") == 3
     assert "pgbouncer$" in first.run("apt-config dump Unattended-Upgrade::Package-Blacklist")
     first.run("perl -c /etc/needrestart/conf.d/appliance.conf")

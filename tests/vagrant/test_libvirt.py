@@ -32,7 +32,8 @@ def test_the_kernel_spares_node_guard_and_postmaster_and_no_session(laptop):
     file["bootstrap"] = {"config": {"ttl": "30s", "failure_timeout": "10s"}}
     laptop.ssh("pg1", f"echo '{json.dumps(file)}' | sudo tee /etc/appliance/node.yml && sudo systemctl start appliance")
     # On an emulated CPU, loading the API at the first request can take longer than a command waits.
-    wait_until(lambda: json.loads(laptop.ssh("pg1", "appliance status -o json"))["members"], 300, "the API answers")
+    status = "sudo appliance status -o json"
+    wait_until(lambda: json.loads(laptop.ssh("pg1", status))["members"], 300, "the API answers")
     laptop.ssh("pg1", "sudo appliance bootstrap --yes --timeout 10min")
 
     def scores():
