@@ -151,10 +151,10 @@ def test_what_is_turned_off_stops_and_a_balancer_needs_to_be_no_node(lab):
     balancer = lab.hosts["n4"]
     balancer.boot()
     lab.groups["balancers"] = {"n4": {}}
-    off = "appliance_pgbouncer=false appliance_haproxy=false appliance_firewall=false"
+    off = "appliance_pgbouncer=false appliance_haproxy=false appliance_firewall=false appliance_exporters=false"
     with writing(lab, [dsn(lab, "--via", "vip")]):
         lab.play("site", "-e", off, "-e", json.dumps({"appliance_certificate_hosts": [balancer.address]}))
-    assert not any(host.run("pgrep -x 'pgbouncer|haproxy' || nft list tables") for host in lab)
+    assert [host.run("pgrep -lx 'pgbouncer|haproxy|prometheus-.*' || nft list tables") for host in lab] == [""] * 3
     way = f"{dsn(lab, '--role', 'any')} host={balancer.address} port=5000"
     assert reached(lab, way) == lab.healthy().name
     del lab.groups["balancers"]
