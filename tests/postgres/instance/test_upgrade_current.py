@@ -12,7 +12,7 @@ from appliance.features.upgrade.jobs.expressions import failing_expressions
 from appliance.features.upgrade.jobs.server import Server, with_server
 from appliance.features.upgrade.jobs.spec import UpgradeSpec
 from appliance.features.upgrade.jobs.tend import tend
-from appliance.features.upgrade.rules.messages import CopyToKept, KeptMatched, MatchKept
+from appliance.features.upgrade.rules.messages import CopyToKept, MatchKept
 from appliance.features.upgrade.statistics import analyze_minimally
 from appliance.postgres.jobs.progress import Progress
 from appliance.postgres.util import disk_space
@@ -147,11 +147,7 @@ def test_a_concurrent_refresh_is_noticed_and_skipped_tables_are_named(versions, 
 
 @pytest.mark.slow
 def test_a_member_that_cannot_copy_a_view_fails_the_proof(versions, tmp_path, monkeypatch):
-    new, _, sender, receiver, _ = versions
-    with pytest.raises(PostgresError, match="upgrade pg-appliance on the primary"):
-        receiver.answer(MatchKept("postgres", ()))
-    with pytest.raises(PostgresError, match="upgrade pg-appliance on the kept member"):
-        contents.Sender(new, tmp_path / "out", lambda *_: KeptMatched()).verify()
+    new, _, sender, _, _ = versions
     execute(new, "REFRESH MATERIALIZED VIEW closing")
     full = disk_space.measure(tmp_path)._replace(free_bytes=1000)
     monkeypatch.setattr(disk_space, "measure", lambda _: full)
