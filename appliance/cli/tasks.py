@@ -64,7 +64,7 @@ TASKS = (
         (
             "backup find",
             "backup extract --to-lsn 0/8049640 --timeline 1 --dbname shop --table orders --file orders.dump",
-            'pg_restore --dbname "$(appliance dsn --user shop)" orders.dump',
+            '(set -ae; e=$(appliance dsn --user shop -f env); eval "$e"; pg_restore --dbname shop orders.dump)',
             "",
             "backup extract --to-lsn 0/8049640 --timeline 1 --dbname shop --into shop_before",
         ),
@@ -120,7 +120,7 @@ def examples_of(command: str) -> list[str]:
 
 
 def command_line(example: str) -> str:
-    return example if example.startswith("pg_restore ") else f"appliance {example}"
+    return example if example.startswith("(") else f"appliance {example}"
 
 
 def _described(task: Task, examples: Sequence[str]) -> list[str]:
