@@ -62,8 +62,13 @@ def test_the_deb_runs_a_node_and_is_upgraded_under_its_postgresql(hosts, dist):
     host.run("pkill -STOP --full 'checkpointe[r]'; systemctl stop --no-block appliance; sleep 13")
     assert host.run("systemctl show -P SubState appliance") == "stop-sigterm", "a slow checkpoint is no hung node"
     host.run("pkill -CONT --full 'checkpointe[r]'; systemctl stop appliance; systemctl start appliance")
+    directories = "pgrep -x postgres | xargs -r pwdx"
+    wait_until(lambda: "/var/lib/appliance" in host.run(directories), 20, "PostgreSQL runs again")
     host.run("dpkg --purge pg-appliance; test ! -e /opt/pg-appliance; test -e /var/lib/appliance/data/PG_VERSION")
-    assert not host.run("pgrep -x postgres", check=False)
+    assert "/var/lib/appliance" not in host.run(directories, check=False)
+    # The new node process has begun the modules' trials. They outlive it, to remove their scratch servers.
+    wait_until(lambda: not host.run("pgrep -u postgres", check=False), 60, "the trials have ended")
+    assert not host.run("find /tmp -user postgres")
 
 
 def test_the_sbom_names_what_the_bundle_has(dist):
