@@ -64,7 +64,10 @@ TASKS = (
         (
             "backup find",
             "backup extract --to-lsn 0/8049640 --timeline 1 --dbname shop --table orders --file orders.dump",
-            '(set -ae; e=$(appliance dsn --user shop -f env); eval "$e"; pg_restore --dbname shop orders.dump)',
+            (
+                "(unset PGSERVICE PGHOSTADDR; set -a; e=$(appliance dsn --user shop -f env) &&\n"
+                '    eval "$e" && pg_restore --single-transaction -d shop orders.dump)'
+            ),
             "",
             "backup extract --to-lsn 0/8049640 --timeline 1 --dbname shop --into shop_before",
         ),

@@ -109,12 +109,17 @@ def back_up_and_recover(reader):
     reader.sql("DROP TABLE orders CASCADE")
     found = reader.next("Get a dropped table back")
     target = re.search(r" drop +shop +public\.orders .*(--to-lsn \S+ --timeline \d+)", found)[1]
+    load = "(" + reader.blocks[0][1].partition("\n(")[2]
     reader.next("Get a dropped table back", "--to-lsn 0/8049640 --timeline 1", target)
     reader.next("Get a dropped table back")
     assert (
         reader.sql("SELECT count(*), (SELECT count(*) FROM pg_constraint WHERE contype = 'f') FROM recent") == "1000|1"
     )
     assert reader.sql("SELECT count(*) FROM orders") == "1000"
+    reader.sql("ALTER TABLE orders DROP CONSTRAINT orders_id_key CASCADE")
+    said = reader.terminal.run(f"export PGSERVICE=elsewhere; {load.strip()} || echo failed")
+    assert ('relation "orders" already exists' in said, said.split()[-1]) == (True, "failed"), said
+    assert reader.sql("SELECT count(*) FROM orders") == "1000", "a second load adds no rows"
 
 
 def read_from_a_replica(reader):
