@@ -30,9 +30,11 @@ def copy_server(major, root):
 
 
 def offer_version(lab, scratch, major):
-    """Give the hosts a repository. Its first package has all programs, and the others are empty."""
-    names = (f"postgresql-{major}", f"postgresql-client-{major}", f"postgresql-{major}-extra")
-    copy_server(major, scratch / names[0])
+    """Give the hosts a repository. One package has all programs, one the headers, and the others are empty."""
+    server, headers = f"postgresql-{major}", f"postgresql-server-dev-{major}"
+    copy_server(major, scratch / server)
+    shutil.copytree(prefix_of(major) / "include/server", scratch / headers / f"usr/include/postgresql/{major}/server")
+    names = (server, headers, f"postgresql-client-{major}", f"postgresql-{major}-extra")
     publish(lab.directory / "shared", scratch, names, major)
     source = f"deb [trusted=yes] file:{SHARED} ./"
     for host in lab:  # without Debian's sources, each `apt-get update` is quick
