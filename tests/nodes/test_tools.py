@@ -17,12 +17,17 @@ def test_logs_of_all_members_and_a_fresh_answer_from_any_node(cluster):
 
 
 @pytest.mark.gate
-def test_psql_and_a_check_for_monitoring(cluster):
+def test_psql_and_a_check_for_monitoring(cluster, monkeypatch):
     node = cluster.standbys()[0]
     asked = node.command("psql", "--role", "rw", "--", "-XAtc", "SELECT pg_is_in_recovery()")
     assert (asked.returncode, asked.stdout) == (0, "f\n"), asked
     for words in (("--", "-qd", "postgres"), ("--superuser", "--role", "any", "--", "--csv", "--dbname=app")):
         asked = node.command("psql", *words, "-XAtc", "SELECT current_database()")
         assert (asked.returncode, asked.stdout.strip()) == (0, words[-1].removeprefix("--dbname=")), asked
+    with monkeypatch.context() as patch:
+        patch.setattr(node, "environment", {**node.environment, "PGHOSTADDR": "no address"})
+        for words in ((), ("--superuser", "--role", "any")):
+            asked = node.command("psql", *words, "-XAtc", "\\echo `echo $PGHOSTADDR`")
+            assert (asked.returncode, asked.stdout) == (0, "no address\n"), asked
     found = node.command("check")
     assert (found.returncode, found.stdout.startswith("APPLIANCE OK")) == (0, True), found

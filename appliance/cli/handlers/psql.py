@@ -103,6 +103,7 @@ def _login(target: Target, view: Document, login: dsn.Login) -> dsn.Application:
 
 def command_line(place: str, arguments: Arguments) -> list[str]:
     """`place` includes the database and the user. It overrides -U, but -d would replace it unless it comes last."""
+    place += " hostaddr=''"  # otherwise PGHOSTADDR, or the address of PGSERVICE, would override the host
     if arguments.has_dbname_option and not _is_connection_string(arguments):
         return ["psql", *arguments.options, f"--dbname={place}"]
     return ["psql", place, *arguments.options]
