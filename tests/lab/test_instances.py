@@ -48,6 +48,15 @@ def contexts(lab):
     return tomllib.loads((lab.directory / ".config/appliance/contexts.toml").read_text())["contexts"]
 
 
+def add_token(lab, name):
+    host, instance = lab.hosts["n2" if name == "wiki" else "n1"], "default" if name == "main" else name
+    token, file = lab.directory / f"{name}.token", lab.directory / ".config/appliance/contexts.toml"
+    token.touch(0o600)
+    token.write_text(host.run(f"appliance tokens create fleet --instance {instance}"))
+    header = f'[contexts."{name}"]\n'
+    file.write_text(file.read_text().replace(header, f'{header}token_file = "{token}"\n'))
+
+
 def expect_clients(lab, host, instance):
     ca = lab.directory / f"{instance}.crt"
     ca.write_text(host.run(f"cat /var/lib/appliance{'' if instance == 'default' else '@' + instance}/tls/ca.crt"))
@@ -111,6 +120,8 @@ def test_commands_need_the_instance_and_the_controller_has_all_contexts(own_lab)
     for name in contexts(lab):
         command = [*lab.enter, sys.executable, "-m", "appliance.cli.main", "status", "-o", "json"]
         env = {"HOME": lab.directory, "APPLIANCE_CONTEXT": name}
+        assert subprocess.run(command, cwd=REPOSITORY, env=env, check=False).returncode == 6, "it has no token"
+        add_token(lab, name)
         assert json.loads(subprocess.check_output(command, cwd=REPOSITORY, env=env))["name"] == name
 
 
@@ -124,6 +135,7 @@ def test_operations_on_one_cluster_leave_the_others_alone(own_lab, tmp_path):
     lab.nodes["crm-n3"] = CRM | {"appliance_role": "witness"}
     lab.play("add_node", "--limit", "crm-*")
     assert contexts(lab)["crm"]["api"].count("https://") == 3
+    assert "token_file" in contexts(lab)["crm"]
     lab.play("remove_node", "-e", "appliance_remove=crm-n2")
     assert second.run("systemctl is-active appliance@crm pgbouncer@crm", check=False).split() == ["inactive"] * 2
     lab.play("collect_logs", "--limit", "wiki-n2", "-e", f"appliance_logs_dir={tmp_path}")
