@@ -190,7 +190,8 @@ def extract(
     A member restores that database beside its data directory, runs pg_dump and removes the copy. Nothing is
     overwritten. Write a table as NAME or SCHEMA.NAME, exactly as it is spelled; patterns are not expanded.
 
-    `appliance backup find` prints the target just before a drop. Load the file with `pg_restore --single-transaction`.
+    `appliance backup find` prints the target just before a drop. Load the file with
+    `pg_restore --single-transaction --dbname DSN FILE`.
     """
     from appliance.features.backup.recovery import cli
 
